@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import sys
 import threading
+from collections import deque
 from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
@@ -15,6 +17,7 @@ import pytest
 from corral.mysql.monitor.alarms import Alarms, Notice, Occasion
 from corral.mysql.monitor.channels import Command, Mail, Webhook, sentence
 from corral.mysql.monitor.metrics import task_metrics
+from corral.mysql.monitor.monitor import Monitor
 from corral.mysql.monitor.problems import Limits, Problem, find_problems
 from corral.mysql.tasks.registry import Task
 from corral.mysql.tasks.states import Comparison, Control, Report, State, Wanted
@@ -40,6 +43,9 @@ def task(wanted: Wanted = Wanted.RUNNING, workers: tuple[str, ...] = ("one",), *
         (task(state=State.FAILED, reason="purged"), ["failed"]),
         (task(state=State.RETRYING, since_ms=NOW_MS - 1000), []),
         (task(state=State.RETRYING, since_ms=NOW_MS - 61_000), ["retrying"]),
+        (task(failing_ms=NOW_MS - 1000), []),
+        (task(failing_ms=NOW_MS - 61_000, lag_s=61), ["retrying"]),
+        (task(failing_ms=NOW_MS - 61_000, workers=()), ["retrying"]),
         (task(Wanted.PAUSED, state=State.PAUSED, at_ms=0, lag_s=999), []),
         (task(Wanted.PAUSED, state=State.PAUSED, reached_ms=NOW_MS - 40_000, log_kept_s=90), []),
         (task(Wanted.PAUSED, state=State.PAUSED, reached_ms=NOW_MS - 50_000, log_kept_s=90), ["purge"]),
@@ -91,6 +97,26 @@ def test_webhook_and_command_get_the_notice_as_data(tmp_path: Path) -> None:
     program = f"import os; open({str(written)!r}, 'w').write(os.environ['CORRAL_TASK'])"
     Command((sys.executable, "-c", program)).send(notice)
     assert written.read_text() == notice.task
+
+
+def test_a_channel_gets_later_what_it_has_missed() -> None:
+    class Flaky:
+        def send(self, notice: Notice) -> None:
+            if is_away:
+                raise OSError("no route")
+            received.append(notice)
+
+    def tell(*notices: Notice) -> None:
+        asyncio.run(Monitor(None, None, [], Limits())._tell_all(list(notices), Flaky(), unsent))
+
+    received, unsent, is_away = [], deque(), True
+    failed, lag = (Notice(Occasion.BEGUN, "shop", kind, "", 0) for kind in ("failed", "lag"))
+    tell(failed, lag)
+    tell(over := lag._replace(occasion=Occasion.ENDED))
+    is_away = False
+    tell()
+    tell()
+    assert received == [failed, over]
 
 
 def test_wrong_addresses_are_refused_at_once() -> None:

@@ -13,7 +13,7 @@ import pytest
 
 from corral import client
 from corral.mysql.errors import UnreachableError
-from corral.mysql.tasks import core
+from corral.mysql.tasks import core, runner
 from corral.mysql.tasks.registry import Registry, UnknownTaskError
 from corral.mysql.tasks.runner import HopelessError
 from corral.mysql.tasks.secrets import HIDDEN, Vault
@@ -158,7 +158,9 @@ def test_a_task_that_cannot_succeed_waits_for_a_person(server: Server, tmp_path:
     play(server, tmp_path / "key", scenario)
 
 
-def test_a_dead_or_frozen_task_has_no_small_lag(server: Server, tmp_path: Path) -> None:
+def test_a_dead_or_frozen_task_has_no_small_lag(
+    server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def scenario(scene: Scene) -> None:
         await scene.registry.create("shop", SETTINGS)
         await scene.start("one")
@@ -172,6 +174,15 @@ def test_a_dead_or_frozen_task_has_no_small_lag(server: Server, tmp_path: Path) 
         await scene.start("two")
         task = await scene.until("shop", lambda task: task.state is State.RETRYING)
         assert (task.report.lag_s, "StopIteration" in task.report.reason) == (None, True)
+        # The monitor counts from the first failure, also on the next worker and after a first report.
+        failing_ms, scene.copying.fault = task.report.failing_ms, None
+        await scene.end("two")
+        await scene.start("one")
+        task = await scene.until("shop", lambda task: task.state is State.RUNNING and task.report.worker == "one")
+        assert task.report.failing_ms == failing_ms > 0
+        monkeypatch.setattr(runner, "_RECOVERED_S", 0)
+        await scene.registry.start("shop")
+        await scene.until("shop", lambda task: not task.report.failing_ms)
 
     play(server, tmp_path / "key", scenario)
 

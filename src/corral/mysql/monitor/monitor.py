@@ -5,9 +5,12 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from collections import deque
+from functools import partial
+from itertools import count
 from typing import TYPE_CHECKING, Final
 
-from corral.mysql.monitor.alarms import Alarms
+from corral.mysql.monitor.alarms import Alarms, Notice
 from corral.mysql.monitor.channels import sentence
 from corral.mysql.monitor.problems import find_problems
 from corral.mysql.tasks.paths import ROOT
@@ -18,13 +21,15 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from corral.client import Client
-    from corral.mysql.monitor.alarms import Notice
     from corral.mysql.monitor.channels import Channel
     from corral.mysql.monitor.problems import Limits
     from corral.mysql.tasks.registry import Registry
     from corral.recipes.workers.execution import Execution
 
 INTERVAL_S: Final = 2.0
+_RETRY_INTERVALS: Final = 15
+_UNSENT_MAX: Final = 100
+"""For each channel. Beyond that, the oldest notices are dropped."""
 
 log = logging.getLogger("corral.replicator")
 
@@ -55,21 +60,34 @@ class Monitor:
 
     async def _watch(self, execution: Execution) -> None:
         alarms = Alarms(self._repeat_ms, execution.last_commit or b"")
-        while True:
+        unsent = [deque[Notice](maxlen=_UNSENT_MAX) for _ in self._channels]
+        for turn in count():
             tasks = await retry(self._zk, self._registry.all)
             now_ms = time.time_ns() // 1_000_000
             problems = [each for task in tasks for each in find_problems(task, self._limits, now_ms)]
             notices = alarms.update(problems, now_ms)
+            if notices or turn % _RETRY_INTERVALS == 0:
+                await asyncio.gather(*map(partial(self._tell_all, notices), self._channels, unsent))
             if notices:
                 # Told before it is stored: after a crash people hear of it twice rather than never.
-                await asyncio.gather(*[self._tell(channel, notice) for notice in notices for channel in self._channels])
                 await execution.commit(alarms.to_json())
             await asyncio.sleep(self._interval_s)
 
+    async def _tell_all(self, new: list[Notice], channel: Channel, unsent: deque[Notice]) -> None:
+        """An outage often takes the mail server or the chat with it, so what they have missed comes later."""
+        # Nobody needs to hear late of a problem about which there is newer word.
+        subjects = {(notice.task, notice.kind) for notice in new}
+        notices = [notice for notice in unsent if (notice.task, notice.kind) not in subjects] + new
+        unsent.clear()
+        told = await asyncio.gather(*[self._tell(channel, notice) for notice in notices])
+        unsent.extend(notice for notice, is_told in zip(notices, told, strict=True) if not is_told)
+
     @staticmethod
-    async def _tell(channel: Channel, notice: Notice) -> None:
+    async def _tell(channel: Channel, notice: Notice) -> bool:
         try:
             await asyncio.to_thread(channel.send, notice)
         except Exception as error:
             name = type(channel).__name__.lower()
             log.warning("cannot tell by %s that %s: %s", name, sentence(notice), error)
+            return False
+        return True

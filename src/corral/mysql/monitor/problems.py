@@ -63,13 +63,15 @@ def find_problems(task: Task, limits: Limits, now_ms: int) -> Iterator[Problem]:
     silent_s = (now_ms - report.at_ms) / 1000
     if state is State.FAILED:
         yield Problem(task.name, "failed", f"has failed: {report.reason}")
-    elif state is State.NO_WORKER:
-        if silent_s > limits.no_worker_s:
-            yield Problem(task.name, "no worker", "is not run by any process")
+    elif state is State.NO_WORKER and silent_s > limits.no_worker_s:
+        yield Problem(task.name, "no worker", "is not run by any process")
+    elif report.failing_ms and now_ms - report.failing_ms > limits.retrying_s * 1000:
+        # The state begins anew with each attempt that gets as far as a report, and with each worker.
+        yield Problem(task.name, "retrying", f"does not get on: {report.failure}")
     elif state is State.RETRYING:
         if now_ms - report.since_ms > limits.retrying_s * 1000:
             yield Problem(task.name, "retrying", f"does not get on: {report.reason}")
     elif state in _WORKING and silent_s > limits.silent_s:
         yield Problem(task.name, "silent", f"has reported nothing for {silent_s:.0f} s")
-    elif report.lag_s is not None and report.lag_s > limits.lag_s:
+    elif state is not State.NO_WORKER and report.lag_s is not None and report.lag_s > limits.lag_s:
         yield Problem(task.name, "lag", f"is {report.lag_s:.0f} s behind its source")

@@ -38,6 +38,8 @@ _WORKERS_MAX: Final = 3
 """This many workers may fail at one position. Then the task waits for a person."""
 _SILENT_S: Final = 10.0
 """A run that reports nothing for this long is asked what it waits for."""
+_RECOVERED_S: Final = 10.0
+"""A run that reports for this long has overcome the failures before it."""
 STUCK_AFTER_S: Final = 120.0
 """A run that reports nothing for this long, and does not know why, is stuck."""
 
@@ -125,6 +127,7 @@ class _Work:
         self._last = Report.from_json(execution.last_commit or b"")
         self._control = Control()
         self._heard_s = 0.0
+        self._first_heard_s: float | None = None
         self._counted = (0.0, 0)
         """When rows were counted last, and how many there were."""
 
@@ -140,7 +143,7 @@ class _Work:
                 self._report(State.STARTING)
                 raise GivenUpError(f"{self._execution.name}: handed over on request")
             if self._control.wanted is not Wanted.RUNNING:
-                self._report(State(self._control.wanted.value))
+                self._report(State(self._control.wanted.value), failing_ms=0, failure="")
                 await self._wait()
                 continue
             if self._last.state is State.FAILED and self._last.request >= self._control.number:
@@ -154,16 +157,17 @@ class _Work:
                 attempts = 0
                 continue
             attempts = attempts + 1 if self._last.position == before else 1
-            self._last = replace(self._last, errors=self._last.errors + 1)
             # A statement in the reason may have bytes that are not text.
             reason = (str(failure) or repr(failure)).encode(errors="backslashreplace").decode()
+            failing_ms = self._last.failing_ms or time.time_ns() // 1_000_000
+            self._last = replace(self._last, errors=self._last.errors + 1, failing_ms=failing_ms, failure=reason)
             may_pass = isinstance(failure, UnreachableError)
             if isinstance(failure, HopelessError) or (
                 attempts >= _ATTEMPTS_MAX and not may_pass and await self._have_all_failed(reason)
             ):
                 log.error("task %s has failed: %s", self._execution.name, reason)
                 # The requests may be the reason, so the next start is without them.
-                self._report(State.FAILED, reason, pending_position=None, pending_snapshots=())
+                self._report(State.FAILED, reason, pending_position=None, pending_snapshots=(), failing_ms=0)
                 await self._execution.commit()
                 await self._wait()
                 attempts = 0
@@ -209,7 +213,7 @@ class _Work:
             )
         except Exception as error:
             return error
-        self._heard_s = loop.time()
+        self._heard_s, self._first_heard_s = loop.time(), None
         running = _in_thread(run.run, f"copying of {self._execution.name}")
         try:
             while not running.done():
@@ -241,6 +245,9 @@ class _Work:
         """The run has reported something."""
         now_s = time.monotonic()
         self._heard_s = asyncio.get_running_loop().time()
+        self._first_heard_s = self._first_heard_s or now_s
+        if now_s - self._first_heard_s >= _RECOVERED_S:
+            self._last = replace(self._last, failing_ms=0, failure="")
         rows = status.copied_rows + status.changed_rows
         counted_s, counted = self._counted
         rate = (rows - counted) / (now_s - counted_s) if rows >= counted and now_s > counted_s else 0.0

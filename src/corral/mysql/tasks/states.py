@@ -128,6 +128,10 @@ class Report(_Stored):
     """Rows that somebody had changed at the target, and that were treated by the rule of the task."""
     errors: int = 0
     """How often a run has failed, since the task was created."""
+    failing_ms: int = 0
+    """Since when each run fails soon, on whichever worker; 0 if it does not. Such a run may be ``running`` briefly."""
+    failure: str = ""
+    """The reason of the last one."""
     log_bytes: int = 0
     """What was read of the source's log."""
     reached_ms: int = 0

@@ -11,7 +11,15 @@ import pytest
 from corral.mysql.binlog.events import Change, Header, Rows, Transaction
 from corral.mysql.binlog.tables import Column, Kind, Table
 from corral.mysql.pipeline.record_rows import ImageReader
+from corral.mysql.schema.selection import TableName
 from corral.mysql.sinks.change_records import RecordEncoder
+from corral.mysql.sinks.records import tables_from_json, tables_to_json
+from corral.mysql.source.snapshot import TableState
+
+
+def test_the_progress_of_a_snapshot_keeps_names_with_dots() -> None:
+    tables = {TableName("example.com", "t"): TableState(), TableName("shop", "a.b"): TableState(copied=1)}
+    assert tables_from_json(json.loads(json.dumps(tables_to_json(tables)))) == tables
 
 
 def test_a_changed_key_and_unusual_values() -> None:

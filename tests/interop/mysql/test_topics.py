@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
 
 from corral.cli.replicator.tasks_file import read_tasks
 from corral.mysql.binlog.positions import Position
@@ -22,6 +23,7 @@ from corral.mysql.sinks import topic_sink
 from corral.mysql.sinks.base import Checkpoint, SinkContext
 from corral.mysql.sinks.topic_sink import TopicSink
 from corral.testing import Broker
+from tests.interop.mysql.test_webhook import Memory
 from tests.support.interop.databases import Database
 from tests.support.interop.peers import LOOPBACK
 from tests.support.interop.replicated import LIMIT_S, Task, content
@@ -230,6 +232,32 @@ def test_records_of_unusual_tables_reach_a_secured_broker(source: Database, tmp_
             source.run("INSERT INTO odd.`order items` (id, v) VALUES (3, REPEAT('x', 3000000))")
             with pytest.raises(UnreachableError, match=r"odd.order items in the topic .*raise max.message.bytes"):
                 task.fail()
+
+
+def test_a_task_survives_or_names_what_operators_do_to_its_topics(source: Database) -> None:
+    def run_until_written(topic: str, number: int) -> list[str]:
+        with task:
+            wait_until(lambda: task.error or (task.status and not task.status.tables_left), limit_s=LIMIT_S)
+            assert task.error is None
+            source.run(f"INSERT INTO run.t VALUES ({number})")
+            return [value["op"] for _, value in read(broker, topic, str(number))]
+
+    source.run("CREATE DATABASE run", "CREATE TABLE run.t (id INT PRIMARY KEY) SELECT 1 AS id")
+    with Broker(num_partitions=1, properties={"auto.create.topics.enable": "false"}) as broker:
+        broker.create_topic("p.positions", partitions=6)
+        task = Task(source, source, "events", include=("run",))
+        task.settings, task.notes = replace(task.settings, topics=Topics(broker.address, "p", heartbeat_s=1)), Memory()
+        assert ["retention deletes the position" in each.problem for each in check_task(task.settings)] == [True]
+        assert run_until_written("p.run.t", 2) == ["r", "c"]
+        assert run_until_written("p.run.t", 3) == ["r", "c", "c"]
+        task.settings = replace(task.settings, selection=Selection(("run",), renamed={"run.t": "u"}))
+        assert run_until_written("p.run.u", 4) == ["r", "r", "r", "c"]
+        admin = AdminClient({"bootstrap.servers": broker.address})
+        admin.delete_topics(["p.positions"])["p.positions"].result(LIMIT_S)
+        with task, pytest.raises(ReplicationError, match=r"p\.positions has lost the position"):
+            task.fail()
+        task.starting_at(Position("", 4, source.run("SELECT @@gtid_binlog_pos")[0][0]))
+        assert run_until_written("p.run.u", 5)[-2:] == ["c", "c"]
 
 
 @pytest.mark.parametrize("schemas", [False, True])

@@ -253,6 +253,27 @@ def test_only_alterations_that_may_change_values_give_notices(servers, tmp_path)
     assert flow.notices() == {table + key for table, (*_, expected) in tables.items() for key in expected}
 
 
+def test_the_character_set_of_the_table_at_that_time_counts(servers, tmp_path):
+    flow = Flow(servers, tmp_path, "lagging")
+    widen, restore = "ALTER TABLE {} MODIFY v VARCHAR(20)", "ALTER TABLE {} CONVERT TO CHARACTER SET utf8mb4"
+    insert = "INSERT INTO {} VALUES (2, '')"
+    steps = {
+        "lost": ("latin1", widen, restore),
+        "lost_between": ("latin1", widen, insert, restore),
+        "widened": ("utf8mb4", widen, widen),
+        "confirmed": ("utf8mb4", widen, insert, restore),
+    }
+    create = "CREATE TABLE lagging.{} (id INT PRIMARY KEY, v VARCHAR(9) CHARSET utf8mb4) CHARSET {} SELECT 1 id, '👍' v"
+    flow.source.run(*(create.format(table, charset) for table, (charset, *_) in steps.items()))
+    with flow.task:
+        flow.change()
+    statements = [each.format(table) for table, (_, *texts) in steps.items() for each in texts]
+    flow.source.run("USE lagging", "SET sql_mode = ''", *statements)
+    with flow.task:
+        flow.change()
+    assert flow.notices() == {"lost:v", "lost_between:v"}
+
+
 def test_a_new_key_gives_a_notice_also_without_stored_types(servers, tmp_path, monkeypatch):
     """As in a task of an older version."""
     flow = Flow(servers, tmp_path, "older")
@@ -297,6 +318,17 @@ def test_only_a_rewind_over_unread_transactions_gives_notices(servers, tmp_path,
         with flow.task.starting_at(log_end()):
             flow.change()
         assert "orders" in flow.notices()
+        if not has_gtids:
+            # The offsets of another server tell nothing.
+            flow.use_prefix("failover")
+            with flow.task:
+                flow.change()
+            source.kill()
+            (source.directory / "auto.cnf").unlink()
+            source.start()
+            with flow.task.starting_at(log_end()):
+                flow.change()
+            assert "orders" in flow.notices()
 
 
 def test_a_changed_filter_and_a_skip_give_notices(servers, tmp_path):
@@ -310,4 +342,4 @@ def test_a_changed_filter_and_a_skip_give_notices(servers, tmp_path):
     assert "the filter of filtered.orders has changed" in flow.total()
     with flow.task.skipping():
         flow.order(2, 1)
-    assert "has left out changes of filtered.orders" in flow.total()
+    assert "may have left out changes of filtered.orders" in flow.total()

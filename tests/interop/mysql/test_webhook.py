@@ -6,6 +6,7 @@ import json
 import threading
 import time
 from contextlib import contextmanager
+from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import TYPE_CHECKING, Any
 
@@ -143,7 +144,8 @@ def test_each_change_comes_once(source: Database) -> None:
         task.settings = TaskSettings(
             "search", task.settings.source, task.settings.target, Selection(("shop",), renamed=names), webhook=webhook
         )
-        assert check_task(task.settings) == []
+        assert check_task(replace(task.settings, truncates=True)) == []
+        assert [(each.is_error, "TRUNCATE" in each.problem) for each in check_task(task.settings)] == [(False, True)]
         with task:
             until(is_same, task)
             receiver.faults = [503, None, 200]

@@ -101,7 +101,7 @@ class Pipeline:
         source.check_log(self.read_from)
         self._log_kept_s = source.log_kept_s()
         sink.start(self._position, is_new=start is None and stored.position is None)
-        if start and stored.position and self._is_ahead(start, stored.position):
+        if start and stored.position and self._may_be_ahead(start, stored.position):
             for name in source.tables(settings.selection):
                 sink.note_skipped(name)
         if start is not None or not sink.is_recovering:
@@ -273,10 +273,11 @@ class Pipeline:
         """Whether all of these transactions are before a position."""
         return position.has(gtids, is_mariadb=self._source.server.is_mariadb)
 
-    def _is_ahead(self, start: Position, stored: Position) -> bool:
-        """Whether a rewind is known to leave out transactions. Offsets can be compared only on one server."""
-        is_comparable = start.has_gtids == stored.has_gtids and (start.has_gtids or start.server == stored.server)
-        return is_comparable and not self._has(stored, start.gtids)
+    def _may_be_ahead(self, start: Position, stored: Position) -> bool:
+        """Whether a rewind may leave out transactions. Offsets can be compared only on one server."""
+        if start.has_gtids and stored.has_gtids:
+            return not self._has(stored, start.gtids)
+        return not start.file or start.server != stored.server or start.place > stored.place
 
     def _reach(self, gtid: str | None) -> None:
         read_from = self.read_from if self._is_replaying else next(iter(self._prepared_after.values()), None)

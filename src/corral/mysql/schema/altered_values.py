@@ -24,6 +24,7 @@ _PADS_CHAR: Final = 1 << 31
 _NOT_COLUMNS: Final = frozenset(
     {"INDEX", "KEY", "CONSTRAINT", "PRIMARY", "UNIQUE", "FOREIGN", "FULLTEXT", "SPATIAL", "CHECK", "PARTITION", "TO"}
 )
+_CHARSET_WORDS: Final = frozenset({"CHARSET", "CHARACTER", "COLLATE"})
 _NOT_COLUMN_PAIRS: Final = (["VECTOR", "INDEX"], ["VECTOR", "KEY"], ["PERIOD", "FOR"], ["SYSTEM", "VERSIONING"])
 
 
@@ -48,6 +49,11 @@ class AlteredValues:
         """The columns in ALTER COLUMN ... SET DEFAULT, which fills one that the same statement adds."""
         self.reformatted: set[str] = set()
         """The columns whose values only get more digits, as from 1.5 to 1.50."""
+        self.assumed: set[str] = set()
+        """The columns that keep their values only if the statement gave them the character set that they have now.
+
+        The source may be ahead. Then a later statement for which :func:`may_set_charset` holds has changed it.
+        """
 
     def find(self, statement: Statement) -> set[str]:
         """The old and new column names, in lower case."""
@@ -127,8 +133,19 @@ class AlteredValues:
             return False
         if old.scale != new.scale:
             self.reformatted.add(name)
+        if (
+            old.charset not in ("", "binary")
+            and not self._is_strict
+            and _CHARSET_WORDS.isdisjoint(outer_words(definition[1:]))
+        ):
+            self.assumed.add(name)
         is_padded = old.family == "CHAR" and (self._session.sql_mode or 0) & _PADS_CHAR
         return new.keeps(old, is_strict=self._is_strict) and not is_padded
+
+
+def may_set_charset(statement: Statement) -> bool:
+    """Whether an ALTER TABLE may change a character set of the table or of a column."""
+    return statement.has_words(*_CHARSET_WORDS, "NATIONAL", "NCHAR", "NVARCHAR", "ASCII", "UNICODE", "JSON")
 
 
 def _sets_default(clause: Sequence[Token]) -> bool:

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.mysql.binlog.events import Change, Header, Rows, Transaction
 from corral.mysql.findings import some
-from corral.mysql.schema.altered_values import AlteredValues
+from corral.mysql.schema.altered_values import AlteredValues, may_set_charset
 from corral.mysql.schema.changes import Action
-from corral.mysql.schema.column_types import write_type
+from corral.mysql.schema.column_types import charset_name, read_type, write_type
 from corral.mysql.schema.selection import TableName
-from corral.mysql.schema.statement_tokens import names_in
+from corral.mysql.schema.statement_tokens import names_in, read_tokens
 from corral.mysql.schema.tables import is_hash_column
 from corral.mysql.sinks.base import Sink
 from corral.mysql.sinks.change_records import Envelopes, RecordEncoder
@@ -22,7 +22,7 @@ from corral.mysql.source.cascades import unlogged_effects
 from corral.mysql.source.snapshot import Phase, TableState
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
+    from collections.abc import Collection, Mapping, Sequence
 
     from corral.mysql.binlog.events import Query
     from corral.mysql.binlog.positions import Position
@@ -43,6 +43,8 @@ class SentTypes(NamedTuple):
     key: list[str]
     columns: dict[str, str]
     """The definitions by column name; empty if consumers have no rows."""
+    assumed: Sequence[str] = ()
+    """See :attr:`AlteredValues.assumed`. No record has confirmed their character sets."""
 
 
 class RecordSink(Sink):
@@ -165,6 +167,11 @@ class RecordSink(Sink):
         schema = self._source.schema(name)
         values = AlteredValues(sent and sent.columns, schema, event.session, self._source.charsets)
         changed = values.find(statement)
+        if sent is not None:
+            doubted = set(sent.assumed) if may_set_charset(statement) else set()
+            changed |= doubted
+            self._encoders.pop(name, None)
+            self._note_types(name, sent._replace(assumed=sorted({*sent.assumed, *values.assumed} - changed)))
         condition = selection.condition(name)
         is_refiltered = not changed.isdisjoint(names_in(condition)) or (
             statement.converts(condition) and statement.has_words("COLLATE", "CONVERT")
@@ -192,7 +199,8 @@ class RecordSink(Sink):
             self._discard(name, cause, _header_now(), Transaction("", position.file))
 
     def note_skipped(self, name: TableName) -> None:
-        cause = f"`task skip` or `task rewind` has left out changes of {name}"
+        cause = f"`task skip` or `task rewind` may have left out changes of {name}"
+        log.warning("%s", cause)
         self.note_unlogged(self._selection.target(name), cause)
 
     def _has_sent(self, name: TableName) -> bool:
@@ -224,15 +232,19 @@ class RecordSink(Sink):
 
     def _describe(self, encoder: RecordEncoder, name: TableName, before: SentTypes | None) -> SentTypes:
         table, source, schema = encoder.table, self._source, self._source.cached_schema(name)
-        columns = {}
+        columns, assumed = {}, []
         for column in table.columns:
             label, now = str(column.name), schema and schema.column(str(column.name))
             charset = source.collations.get(column.collation or 0, ("", "utf8mb4"))[1]
             columns[label] = write_type(column, charset, source.charsets)
+            if before and label.lower() in before.assumed:
+                old = read_type(read_tokens(before.columns.get(label, columns[label])), source.charsets)
+                assumed += [] if old.fits_charset(charset_name(charset), is_strict=False) else [label.lower()]
             # The binlog lacks this, and the source may be ahead of it.
             if now and now.is_numbered and (before.columns if before else {}).get(label, _NUMBERED).endswith(_NUMBERED):
                 columns[label] += _NUMBERED
-        return SentTypes([str(table.columns[index].name).lower() for index in table.primary_key or ()], columns)
+        key = [str(table.columns[index].name).lower() for index in table.primary_key or ()]
+        return SentTypes(key, columns, assumed)
 
     def _note_types(self, name: TableName, types: SentTypes) -> None:
         if self._sent_types.get(name) != types:
@@ -287,6 +299,7 @@ def tables_to_json(tables: Mapping[TableName, TableState]) -> dict[str, Any]:
     """The progress of a snapshot, as checkpoints store it."""
     return {
         str(name): {"state": state.phase.value, "rest": state.rest, "copied": state.copied}
+        | ({"name": name} if "." in name.schema else {})
         for name, state in tables.items()
     }
 
@@ -294,6 +307,8 @@ def tables_to_json(tables: Mapping[TableName, TableState]) -> dict[str, Any]:
 def tables_from_json(content: Mapping[str, Any]) -> dict[TableName, TableState]:
     """Read what :func:`tables_to_json` has made."""
     return {
-        TableName(*name.split(".", 1)): TableState(Phase(state["state"]), state["rest"], state["copied"])
+        TableName(*state.get("name", name.split(".", 1))): TableState(
+            Phase(state["state"]), state["rest"], state["copied"]
+        )
         for name, state in content.items()
     }

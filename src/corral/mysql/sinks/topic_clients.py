@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import re
 import ssl
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.admin.cluster import describe_cluster, describe_topics
 from corral.kafka.admin.configs import describe_topic_configs
+from corral.kafka.admin.offsets import list_offsets
 from corral.kafka.client.blocking import run_blocking
 from corral.kafka.client.client import KafkaClient
 from corral.kafka.client.errors import ClientError
 from corral.kafka.client.librdkafka import check_tuning
 from corral.kafka.client.properties import parse_client_properties, read_client_properties
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.partitions import LATEST
 from corral.mysql.findings import Finding, some
 from corral.mysql.schema.selection import TableName
 from corral.system.settings.errors import ConfigError
@@ -26,6 +29,7 @@ if TYPE_CHECKING:
 
     from corral.kafka.admin.cluster import TopicState
     from corral.kafka.client.properties import ClientProperties
+    from corral.kafka.protocol.partitions import TopicPartition
     from corral.mysql.schema.selection import Selection
     from corral.mysql.settings import Topics
 
@@ -47,6 +51,11 @@ def table_of_topic(prefix: str, topic: str) -> TableName | None:
     """The table of a topic ``PREFIX.DATABASE.TABLE``; None for another topic."""
     schema, _, table = topic.removeprefix(f"{prefix}.").partition(".")
     return TableName(schema, table) if table and topic.startswith(f"{prefix}.") else None
+
+
+def positions_topic(prefix: str) -> str:
+    """The topic with the checkpoints of the tasks that write to a prefix."""
+    return f"{prefix}.positions"
 
 
 def notices_topic(prefix: str) -> str:
@@ -86,11 +95,35 @@ def check_source_topics(topics: Topics, names: list[str]) -> Iterator[Finding]:
     if unknown:
         problem = f"cannot tell whether compaction removes tombstones from {some(unknown)}"
         yield Finding(False, problem, "give the task the ACL DescribeConfigs for these topics")
+    yield from check_notices(topics)
+
+
+def check_notices(topics: Topics) -> Iterator[Finding]:
+    """Brokers do not list a topic for which the ACL is missing. Raises ConfigError and ClientError."""
     notices = notices_topic(topics.prefix)
     _, errors = run_blocking(_client(topics), lambda client: describe_topics(client, [notices])).split()
     if errors and errors[notices].code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
         problem = f"the task may not read {notices}, so it cannot tell if a TRUNCATE or a cascade lacks records"
-        yield Finding(True, problem, "give it the ACL Read for this topic, even if it does not exist")
+        yield Finding(True, problem, "give it the ACL Read for this topic, even if it does not exist", may_pass=True)
+
+
+def check_positions(topics: Topics) -> Iterator[Finding]:
+    """Whether retention would delete the checkpoint, in a topic that somebody else has created."""
+    name = positions_topic(topics.prefix)
+    with suppress(ClientError):
+        configs, _ = run_blocking(
+            _client(topics), lambda client: describe_topic_configs(client, [name], [_POLICY])
+        ).split()
+        if configs and "delete" in (configs[name][_POLICY].value or ""):
+            problem = f"retention deletes the position in {name} if the task pauses for long"
+            yield Finding(False, problem, "set cleanup.policy=compact for this topic")
+
+
+def list_ends(topics: Topics, partitions: list[TopicPartition]) -> dict[TopicPartition, int] | None:
+    """The high watermarks; None if a leader does not tell. Raises ConfigError and ClientError."""
+    results = run_blocking(_client(topics), lambda client: list_offsets(client, partitions, LATEST, retry_s=0))
+    ends, errors = results.split()
+    return None if errors else ends
 
 
 def portable_properties(path: Path) -> dict[str, str]:

@@ -8,6 +8,7 @@ import threading
 import time
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from confluent_kafka import OFFSET_BEGINNING, KafkaError, KafkaException
@@ -30,9 +31,11 @@ from corral.mysql.sinks.connect_schemas import ConnectSchemas, heartbeat_record
 from corral.mysql.sinks.records import RecordSink, SentTypes, tables_from_json, tables_to_json
 from corral.mysql.sinks.topic_clients import (
     CLIENT_ID,
+    check_positions,
     check_topics,
     client_properties,
     notices_topic,
+    positions_topic,
     table_of_topic,
     topic_name,
 )
@@ -88,7 +91,10 @@ class TopicSink(RecordSink):
         self.idle_commit_s = min(self.idle_commit_s, topics.heartbeat_s or self.idle_commit_s)
         self._prefix = topics.prefix
         self._name = task
-        self._positions = f"{topics.prefix}.positions"
+        self._positions = positions_topic(topics.prefix)
+        self._notes = context.notes
+        self._existing: set[str] = set()
+        """The topics that need not be created."""
         self._metadata_key = json.dumps({"task": task}).encode()
         self._connection_error = ""
         """The last one that librdkafka has reported. A failed call only reports its timeout."""
@@ -113,13 +119,17 @@ class TopicSink(RecordSink):
     @staticmethod
     def check(settings: TaskSettings, tables: list[TableName]) -> Iterator[Finding]:
         assert settings.topics is not None
-        return check_topics(settings.topics, map(settings.selection.target, tables))
+        findings = list(check_topics(settings.topics, map(settings.selection.target, tables)))
+        yield from findings
+        if not any(finding.is_error for finding in findings):
+            yield from check_positions(settings.topics)
 
     def open(self) -> None:
         with self._explained():
             self._properties = client_properties(self._topics)
             # This names a wrong address or password at once, where librdkafka would wait for its timeout.
-            run_blocking(KafkaClient(self._properties, CLIENT_ID, fail_fast=True), KafkaClient.metadata)
+            cluster = run_blocking(KafkaClient(self._properties, CLIENT_ID, fail_fast=True), describe_cluster)
+            self._existing = set(cluster.topics)
             self._partitioner = _PARTITIONER
             self._take_over()
             is_new = self.checkpoint.position is None
@@ -127,6 +137,35 @@ class TopicSink(RecordSink):
             if wanted != self._partitioner:
                 self._partitioner = wanted
                 self._take_over()
+
+    def start(self, position: Position, *, is_new: bool) -> None:
+        super().start(position, is_new=is_new)
+        if self.checkpoint.position is None and self._notes is not None and self._notes.read() == self._note:
+            self._begin_again(is_new=is_new)
+        sent = [name for name, types in self._sent_types.items() if types.columns and self._selection.has(name)]
+        for name in sent if self._settings.first_copy else ():
+            # The topic was deleted, or ``rename`` has changed.
+            target = self._selection.target(name)
+            is_missing = topic_name(self._prefix, target) not in self._existing and not self.has_records(target)
+            if is_missing and self._source.schema(name) is not None:
+                self.restart_snapshot(name)
+
+    @property
+    def _note(self) -> str:
+        """Tells later runs that the topic of the positions has had a checkpoint of the task."""
+        return json.dumps({"positions": self._positions})
+
+    def _begin_again(self, *, is_new: bool) -> None:
+        """The checkpoint is lost. A snapshot does not tell of the rows that were deleted since."""
+        tables = self._source.tables(self._selection)
+        if not is_new:
+            for name in tables:
+                self.note_skipped(name)
+        elif not self._settings.first_copy or any(self.has_records(self._selection.target(name)) for name in tables):
+            raise ReplicationError(
+                f"the topic {self._positions} has lost the position of the task: `task rewind` to a position whose"
+                " changes the topics have, or begin anew with another prefix"
+            )
 
     def _take_over(self) -> None:
         """Fence the runner before, and read what it has committed."""
@@ -182,6 +221,8 @@ class TopicSink(RecordSink):
             if error.code() == KafkaError.MSG_SIZE_TOO_LARGE:
                 # The task continues by itself when the limit is higher.
                 text += ": raise max.message.bytes of the topic, or hide the large column"
+            elif error.code() in (KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError._UNKNOWN_TOPIC):
+                text += ": create the topic, or give the task the ACL Create for it"
             elif error.code() == KafkaError.INVALID_RECORD:
                 text += ": a compacted topic needs keys, which truncates and tables without a primary key lack"
             elif self._is_open and (time.monotonic() - self._opened) * 1000 > self._timeout_ms:
@@ -319,8 +360,25 @@ class TopicSink(RecordSink):
             topic = topic_name(self._prefix, table)
             if self._tables.setdefault(topic, table) != table:
                 raise ReplicationError(f"{self._tables[topic]} and {table} would share the topic {topic}: rename one")
+            self._create(topic)
             self._topic_names[table] = topic
         self._produce(topic, records)
+
+    def _create(self, topic: str) -> None:
+        """Many clusters have auto.create.topics.enable=false."""
+        if topic in self._existing:
+            return
+        with self._explained():
+            try:
+                run_blocking(
+                    KafkaClient(self._properties, CLIENT_ID), lambda client: _create(client, topic, NewTopic())
+                )
+            except ClientError as error:
+                if error.is_retriable:
+                    raise
+                # The brokers may still create it for its first record.
+                log.warning("%s", error)
+        self._existing.add(topic)
 
     def write_truncate(self, table: TableName, records: list[Record], gtid: str | None) -> None:
         """Each partition gets the record, because only there is it in order with the rows that it removes."""
@@ -412,6 +470,9 @@ class TopicSink(RecordSink):
                 producer.begin_transaction()
                 self._is_open, self._opened = True, time.monotonic()
             produce, queued = producer.produce, self._queued_bytes
+            if topic == self._positions:
+                # Only this partition is read. Somebody else may have created the topic with more.
+                produce = partial(produce, partition=0)
             for key, value, headers in records:
                 try:
                     produce(topic, value, key) if headers is None else produce(topic, value, key, headers=headers)
@@ -454,7 +515,8 @@ class TopicSink(RecordSink):
         if self._topics.heartbeat_s and time.monotonic() >= self._heartbeat_due_s:
             self._heartbeat_due_s = time.monotonic() + self._topics.heartbeat_s
             heartbeat = heartbeat_record(self._prefix, has_schemas=self._topics.schemas)
-            self._produce(f"__debezium-heartbeat.{self._prefix}", [heartbeat])
+            self._create(topic := f"__debezium-heartbeat.{self._prefix}")
+            self._produce(topic, [heartbeat])
         self._produce(self._positions, [(self._name.encode(), json.dumps(checkpoint).encode(), None)])
         with self._explained():
             self._producer.flush()
@@ -463,13 +525,18 @@ class TopicSink(RecordSink):
             self._producer.commit_transaction(_LIMIT_S)
         self._is_open, self._queued_bytes = False, 0
         self._noted.clear()
+        if self._notes is not None and self._notes.read() != self._note:
+            self._notes.write(self._note, now=True)
 
 
 async def _create_compacted(client: KafkaClient, name: str) -> None:
-    """Create a topic with one partition, if it is missing."""
+    await _create(client, name, NewTopic(partitions=1, configs={"cleanup.policy": "compact"}))
+
+
+async def _create(client: KafkaClient, name: str, new: NewTopic) -> None:
+    """Create a topic, if it is missing."""
     _, errors = (await describe_topics(client, [name])).split()
     if errors:
-        new = NewTopic(partitions=1, configs={"cleanup.policy": "compact"})
         _, errors = (await create_topics(client, {name: new})).split()
         if errors and errors[name].code != ErrorCode.TOPIC_ALREADY_EXISTS:
             raise errors[name].about(f"cannot create {name}")

@@ -70,6 +70,9 @@ class WebhookSink(RecordSink):
         except OSError as error:
             problem = f"no connection to {redact_url(settings.webhook.url, secret_path=True)}: {error}"
             yield Finding(True, problem, "correct url, or start the program there", may_pass=True)
+        if not settings.truncates:
+            problem = "only the log of the replicator tells when DDL removes or converts rows, as TRUNCATE does"
+            yield Finding(False, problem, "set truncates = true if the program keeps a copy of the rows")
 
     def open(self) -> None:
         stored: dict[str, Any] = json.loads(self._notes.read() or "{}")
@@ -178,7 +181,7 @@ class WebhookSink(RecordSink):
 
 
 def _checkpoint(stored: Mapping[str, Any]) -> Checkpoint:
-    if not stored:
+    if "position" not in stored:
         return Checkpoint()
     read_from, binlog = stored["read_from"], stored.get("binlog", "")
     return Checkpoint(

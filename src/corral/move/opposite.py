@@ -21,7 +21,7 @@ async def fetch_copied_ends(client: MoveClient, other_id: str | None) -> dict[To
     """
     ends = {}
     for name in sorted(await moves_from(client, other_id, keeping_offsets=True)):
-        for partition, known in (await fetch_progress(client, name, range(SLOTS))).items():
+        for partition, known in (await fetch_progress(client, name, range(SLOTS), settled=True)).items():
             ends[partition] = known.target_end
     return ends
 

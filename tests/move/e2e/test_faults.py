@@ -7,6 +7,7 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from functools import partial
+from threading import Timer
 
 import pytest
 from confluent_kafka import Consumer, TopicPartition
@@ -17,7 +18,7 @@ from corral.kafka.client.properties import ClientProperties
 from corral.kafka.protocol import partitions
 from corral.kafka.records.batch import Record, build_batch
 from corral.move import client, group_offsets, status
-from corral.move.checkpoints.topic import write_state
+from corral.move.checkpoints.topic import slot_of, write_state
 from corral.move.client import with_client
 from corral.move.copy import fetching, reading
 from corral.move.errors import PartitionError
@@ -369,3 +370,32 @@ def test_a_newer_format_is_refused(brokers):
         assert "earlier runs are not known: __corral_move at" in move(brokers, "format", "verify")
     finally:
         set_version(1)
+
+
+def test_an_open_transaction_of_another_move_hides_no_checkpoint(brokers):
+    source, target = brokers
+    source.create_topic("beside")
+    write(source, "beside", range(10))
+    move(brokers, "beside", "run", "--once")
+    other = producer_of(target, **{"transactional.id": "other-move"})
+    other.init_transactions()
+    write(source, "beside", range(10, 20))
+    worker = Worker(endpoint(source), endpoint(target), "beside", ["beside"])
+
+    async def copy_beside_the_other():
+        running = asyncio.create_task(worker.run())
+        await asyncio.to_thread(wait_until, lambda: worker.counts.records["beside"] == 10)
+        other.begin_transaction()
+        other.produce("__corral_move", "[0]", '["other", "topic", 0, -1]', slot_of("beside", 0))
+        other.flush()
+        write(source, "beside", range(20, 30))
+        await asyncio.to_thread(wait_until, lambda: worker.counts.records["beside"] == 20)
+        worker.stop()
+        await running
+
+    asyncio.run(copy_beside_the_other())
+    ending = Timer(1, other.abort_transaction)
+    ending.start()
+    assert move(brokers, "beside", "run", "--once").startswith("0 records copied")
+    ending.join()
+    assert len(target.records("beside")) == 30

@@ -1,8 +1,9 @@
 """The progress topic at the target: checkpoints of what has been copied, and the move's state.
 
 The topic has a partition for each slot, a fixed share of the source's partitions. Their records are written in the same
-transactions as the copies. So after a crash nothing is missing or there twice. Only one producer writes to such a
-partition, so that the open transaction of a worker that died hides nothing from the successor of another one.
+transactions as the copies. So after a crash nothing is missing or there twice. Only one producer of a move writes to
+such a partition, so that the open transaction of a worker that died does not hold up the other slots. Moves with other
+names write there too, and their open transactions hide later checkpoints.
 
 The last partition has the state records (:mod:`corral.move.state`).
 """
@@ -79,8 +80,8 @@ async def fetch_progress(
 ) -> dict[TopicPartition, OffsetMap]:
     """The map of each partition that a move has begun to copy. Raises ClientError, MoveError.
 
-    A transaction does not become visible in all partitions at once. With ``settled``, the map has every copy that
-    somebody could read before this call.
+    A transaction does not become visible in all partitions at once, and one of another move can hide it. With
+    ``settled``, the map has every copy that somebody could read before this call.
     """
     return maps_of(await fetch_entries(client, slots, settled=settled), move)
 

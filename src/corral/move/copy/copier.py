@@ -167,7 +167,7 @@ class Copier:
             # Transactions of a worker before this one are complete or gone afterwards, so what is read next is final.
             await writer.open()
             await record_producer(client, writer.producer_id, context.source_id, context.name)
-            entries = await fetch_entries(client, [self._slot])
+            entries = await fetch_entries(client, [self._slot], settled=True)
             checkpoints = CheckpointWriter(context.name, entries)
             done = maps_of(entries, context.name)
             # If the source has deleted the records at a checkpoint, the reader finds and reports that.

@@ -67,9 +67,13 @@ class Silence:
         """The last response had no room for the records, so the time until now does not count as a stall."""
         self._excused_s = time.monotonic()
 
+    @property
+    def is_too_long(self) -> bool:
+        return time.monotonic() - self._excused_s > STALL_S
+
     def check(self, address: str, partition: TopicPartition, position: int, end: int, code: int = 0) -> None:
         """Raise PartitionError if the series has lasted too long. ``code`` is the error of the last response."""
-        if time.monotonic() - self._excused_s > STALL_S:
+        if self.is_too_long:
             offsets = f"offsets {position} to {end - 1}" if end > position else f"offsets from {position} on"
             cause = f" ({BrokerError(code)})" if code else ""
             raise PartitionError(
@@ -148,9 +152,12 @@ async def walk(
     position = first
     high_watermark = 0
     silence: Silence | None = None
+    settling = Silence()
     while leader is not None and (stop is None or position < stop):
         data = await _fetch(client, leader, partition, position)
         if data is None:
+            silence = silence or Silence()
+            silence.check(client.address, partition, position, -1)
             continue
         if data.error_code:
             raise UnavailableError(f"cannot read {topic}-{index} from {client.address}: {BrokerError(data.error_code)}")
@@ -175,9 +182,12 @@ async def walk(
             position = end
         silence = None
         if position >= end:
-            high_watermark = high_watermark or data.high_watermark
+            if not high_watermark:
+                high_watermark, settling = data.high_watermark, Silence()
             if not settled or end >= high_watermark:
                 return
+            if settling.is_too_long:
+                raise PartitionError(partition, f"a transaction at {client.address} stays open since offset {end}")
             await asyncio.sleep(PAUSE_S)
 
 

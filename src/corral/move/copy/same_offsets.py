@@ -40,7 +40,7 @@ class SameOffsetsCopier(Copier):
         async with MoveClient(context.target) as client:
             await record_copies(client, context.source_id, context.name)
             ends = await client.offsets(wanted, LATEST)
-            done = await fetch_progress(client, context.name, [self._slot])
+            done = await fetch_progress(client, context.name, [self._slot], settled=True)
             self._positions = {}
             for partition, first in wanted.items():
                 reached = max(ends[partition], done[partition].copied_until if partition in done else 0)

@@ -399,3 +399,34 @@ def test_an_open_transaction_of_another_move_hides_no_checkpoint(brokers):
     assert move(brokers, "beside", "run", "--once").startswith("0 records copied")
     ending.join()
     assert len(target.records("beside")) == 30
+
+
+@pytest.mark.parametrize("name", ["busy", "throttled"])
+def test_a_stall_is_reported_beside_a_busy_partition_and_under_a_quota(brokers, monkeypatch, name):
+    source, decode = brokers[0], single_records.decode_fetch
+    source.create_topic(name, 2)
+    producer = producer_of(source)
+    write(source, name, range(10), producer)
+
+    def withhold(*arguments):
+        # So the next response has records of the other partition, too.
+        producer.produce(name, "more", partition=1)
+        producer.flush()
+        response = decode(*arguments)
+        for data in (data for topic in response.responses for data in topic.partitions if not data.partition_index):
+            data.records = b""
+        if name == "throttled":
+            response.responses = []
+        return response
+
+    monkeypatch.setattr(single_records, "decode_fetch", withhold)
+    monkeypatch.setattr(fetching, "STALL_S", 0.1)
+
+    async def follow():
+        starts = {partitions.TopicPartition(name, index): 0 for index in (0, 1)}
+        async with asyncio.timeout(LIMIT_S), reading.reading(endpoint(source), starts, reading.ReadOptions()) as reader:
+            while True:
+                await reader.next(LIMIT_S)
+
+    with pytest.raises(PartitionError, match=f"{name}-0: .* has not sent offsets"):
+        asyncio.run(follow())

@@ -152,10 +152,7 @@ class Reader:
             # After the response, so that the records in it are known to be of the right topic.
             news = [partition for partition, data in results.items() if data.records or data.error_code]
             await self._check_identities(leader, news)
-            # A broker sends its first batch whole (KIP-74), so a part of a batch does not fill a response.
-            has_room = not any(has_whole_batch(data.records or b"") for data in results.values())
-            taken = [await self._take(leader, each, data, has_room=has_room) for each, data in results.items()]
-            chunks = [chunk for chunk in taken if chunk]
+            chunks = await self._take_all(leader, partitions, results)
             if not chunks:
                 await asyncio.sleep(PAUSE_S)
                 continue
@@ -192,6 +189,25 @@ class Reader:
                     raise UnavailableError(f"{self._address} does not have the topic {partition.topic}")
                 if conflict := expected[partition.topic].conflict(identities[partition.topic], self._address):
                     raise PartitionError(partition, conflict)
+
+    async def _take_all(
+        self, leader: int, asked: Sequence[TopicPartition], results: Mapping[TopicPartition, FetchPartitionData]
+    ) -> list[Chunk]:
+        """Use a response, in the order of the request."""
+        chunks = []
+        has_room = True
+        for partition in asked:
+            data = results.get(partition)
+            if data is None:
+                # Above a quota, Apache's broker responds without any partition.
+                silence = self._silences.setdefault(partition, Silence())
+                silence.check(self._address, partition, self._positions[partition], self._ends.get(partition, -1))
+                continue
+            if chunk := await self._take(leader, partition, data, has_room=has_room):
+                chunks.append(chunk)
+            # A broker sends its first batch whole (KIP-74), so every partition up to that one has had its turn.
+            has_room &= not has_whole_batch(data.records or b"")
+        return chunks
 
     async def _take(
         self, leader: int, partition: TopicPartition, data: FetchPartitionData, *, has_room: bool
@@ -254,7 +270,7 @@ class Reader:
         elif has_room:
             silence.check(self._address, partition, position, end)
         else:
-            # Other partitions have filled the response, so this one has only waited for its turn.
+            # Earlier partitions have filled the response, so this one has only waited for its turn.
             silence.excuse()
 
     async def _pass_over_deleted(self, leader: int, partition: TopicPartition) -> Chunk:

@@ -3,23 +3,28 @@
 from __future__ import annotations
 
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.client.errors import ClientError
 from corral.move.checkpoints.bindings import read_conflicts
-from corral.move.client import CLIENT_ID
+from corral.move.checkpoints.topic import read_progress
+from corral.move.client import CLIENT_ID, MoveClient, with_client
 from corral.move.copy.fetching import find_other
+from corral.move.copy.same_offsets import extend_to
 from corral.move.errors import MoveError
 from corral.move.inventory import change_settings, read_ends, read_topics
 from corral.move.topic_settings import COPIED_BY
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
     from corral.kafka.client.properties import ClientProperties
+    from corral.kafka.protocol.partitions import TopicPartition
 
 
 _HELD_BACK: Final = f"{CLIENT_ID}-promotion"
-"""The only client that may write while the ends are compared. No client has this name, so nothing is written."""
+"""The only client that may write while the ends are compared. So no copier writes meanwhile."""
 _KNOWN_S: Final = 1.0
 """All brokers know a changed setting after this time."""
 
@@ -35,34 +40,51 @@ def promote_topics(
     copies = {name: topic for name, topic in there.items() if topic.all_settings.get(COPIED_BY)}
     if not force and (conflicts := read_conflicts(source, target, move, copies)):
         raise MoveError("; ".join(conflicts.values()))
-    for name in copies:
-        change_settings(target, name, {COPIED_BY: _HELD_BACK})
-    if copies:
-        time.sleep(_KNOWN_S)
-    if not force:
-        missing = _missing(source, target, list(copies))
-        if missing:
-            for name in copies:
-                change_settings(target, name, {COPIED_BY: CLIENT_ID})
-            raise MoveError(
-                f"the target lacks records of {', '.join(missing)}: stop the producers, and wait until `status` shows"
-                " no lag"
-            )
+    # From the progress, because a forced promotion cannot ask the source.
+    ends = {each: copied.copied_until for each, copied in read_progress(target, move).items() if each.topic in copies}
+    try:
+        for name in copies:
+            change_settings(target, name, {COPIED_BY: _HELD_BACK})
+        if copies:
+            time.sleep(_KNOWN_S)
+        if not force:
+            ends = _complete_ends(source, target, list(copies), ends)
+        with_client(target, partial(_extend, ends))
+    except (ClientError, MoveError):
+        for name in copies:
+            change_settings(target, name, {COPIED_BY: CLIENT_ID})
+        raise
     for name in copies:
         change_settings(target, name, {COPIED_BY: None})
     return sorted(copies)
 
 
-def _missing(source: ClientProperties, target: ClientProperties, names: Sequence[str]) -> list[str]:
-    """Topics of the source with records behind the target's end, or with an open transaction."""
+def _complete_ends(
+    source: ClientProperties, target: ClientProperties, names: Sequence[str], checkpoints: Mapping[TopicPartition, int]
+) -> dict[TopicPartition, int]:
+    """The ends of the source. Raises MoveError if it has or had records behind the copies, or an open transaction."""
     topics = read_topics(source, names).values()
     written, ends = read_ends(source, topics, committed=False), read_ends(source, topics)
-    copied = read_ends(target, read_topics(target, names).values())
-    return sorted(
-        {
-            each.topic
-            for each, (first, end) in ends.items()
-            if end < written[each][1]
-            or find_other(source, each, max(first, copied.get(each, (0, 0))[1]), end, lambda _: False) is not None
-        }
-    )
+    there = read_ends(target, read_topics(target, names).values())
+    missing = set()
+    for partition, (first, end) in ends.items():
+        _, copied = there.get(partition, (0, 0))
+        if (
+            end < written[partition][1]
+            or first > max(copied, checkpoints.get(partition, first))
+            or find_other(source, partition, max(first, copied), end, lambda _: False) is not None
+        ):
+            missing.add(partition.topic)
+    if missing:
+        raise MoveError(
+            f"the target lacks records of {', '.join(sorted(missing))}: stop the producers, and let `run` copy until"
+            " `status` shows no lag"
+        )
+    return {partition: end for partition, (_, end) in ends.items() if partition in there}
+
+
+async def _extend(ends: Mapping[TopicPartition, int], target: MoveClient) -> None:
+    """The target's producers must begin behind all offsets of the source, also those without a record."""
+    target.client_id = _HELD_BACK
+    for partition, end in ends.items():
+        await extend_to(target, partition, end)

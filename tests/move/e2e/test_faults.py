@@ -20,7 +20,7 @@ from corral.kafka.records.batch import Record, build_batch
 from corral.move import client, group_offsets, status
 from corral.move.checkpoints.topic import slot_of, write_state
 from corral.move.client import with_client
-from corral.move.copy import fetching, reading
+from corral.move.copy import fetching, reading, same_offsets
 from corral.move.errors import PartitionError
 from corral.move.group_offsets import Group, commit
 from corral.move.inventory import change_settings
@@ -430,3 +430,27 @@ def test_a_stall_is_reported_beside_a_busy_partition_and_under_a_quota(brokers, 
 
     with pytest.raises(PartitionError, match=f"{name}-0: .* has not sent offsets"):
         asyncio.run(follow())
+
+
+@pytest.mark.parametrize("name", ["marker-copier", "marker-promote"])
+def test_own_records_come_behind_all_offsets_of_the_source(brokers, monkeypatch, name):
+    source, target = brokers
+    source.create_topic(name)
+    producer = producer_of(source, **{"transactional.id": name})
+    producer.init_transactions()
+    producer.begin_transaction()
+    write(source, name, range(10), producer)
+    producer.commit_transaction()
+    create_group(source, "classic", name, (name, 0), 11)
+    if name == "marker-promote":
+        # As an earlier release has copied.
+        monkeypatch.setattr(same_offsets, "extend_to", lambda *_: asyncio.sleep(0))
+    move(brokers, name, "run", "--once", "--keep-offsets")
+    if name == "marker-copier":
+        assert "from 11 to 11" in move(brokers, name, "cutover", name)
+    move(brokers, name, "promote")
+    wait_until(lambda: not settings_of(target, name).get("corral.copied.by"))
+    write(target, name, ["own"])
+    assert target.records(name)[-1].offset == 11
+    assert "1 record copied" in move((target, source), name, "run", "--once")
+    assert "the same, 11 and 11 records" in move(brokers, name, "verify")

@@ -3,6 +3,9 @@
 A topic with the setting ``corral.copied.by`` takes batches as they come, with their offsets, from one client. There are
 no transactions: a batch that is sent again is already there. So a copier goes on at the target's end. It sends the next
 batch of a partition only after the last one was acknowledged, because the broker would leave a gap for a lost batch.
+
+The source may end with offsets that have no record to copy, such as transaction markers. An empty batch takes them up
+at the target. Otherwise its own producers would get them, and a group that has passed them would skip those records.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.protocol.partitions import LATEST, TopicPartition
+from corral.kafka.records.batch import MAGIC, NO_PRODUCER, NO_TIMESTAMP, BatchHeader, pack_batch
 from corral.kafka.records.keyed import keyed_batch
 from corral.move.checkpoints.ranges import CopiedRange
 from corral.move.checkpoints.topic import entry, fetch_progress
@@ -83,6 +87,15 @@ class SameOffsetsCopier(Copier):
                 raise UnavailableError(f"{chunk.partition} gives records other offsets: it is not a copy yet")
             self._counts.records[chunk.partition.topic] += batch.record_count
             self._counts.bytes[chunk.partition.topic] += len(batch.data)
+        if not chunk.batches or BatchHeader.at(chunk.batches[-1].data).last_offset + 1 < chunk.position:
+            await extend_to(client, chunk.partition, chunk.position)
+
+
+async def extend_to(client: MoveClient, partition: TopicPartition, end: int) -> None:
+    """Let a copy end at an offset, unless it has reached it. Raises ClientError, MoveError."""
+    if end > 0:
+        header = BatchHeader(end - 1, 0, -1, MAGIC, 0, 0, 0, NO_TIMESTAMP, NO_TIMESTAMP, NO_PRODUCER, -1, -1, 0)
+        await _produce(client, partition, pack_batch(header, b""))
 
 
 async def _produce(client: MoveClient, partition: TopicPartition, batch: bytes | bytearray) -> int:

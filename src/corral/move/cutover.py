@@ -84,7 +84,7 @@ class Cutover:
             raise MoveError("; ".join(conflicts.values()))
         left_ends = read_ends(self.leaving, [topics[topic] for topic in read])
         forth = read_progress(self._target, self._name, settled=True)
-        back = read_opposite(self._source, self._target, settled=True)
+        back = read_opposite(self._source, self._target)
         ends = read_ends(self.entering, read_topics(self.entering, read).values(), committed=False)
         if self._is_back:
             forth, back = back, forth

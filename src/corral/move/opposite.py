@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from corral.move.checkpoints.bindings import find_conflicts
 from corral.move.checkpoints.topic import SLOTS, fetch_progress
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.loop_prevention import moves_from
@@ -14,32 +15,32 @@ if TYPE_CHECKING:
     from corral.move.checkpoints.ranges import OffsetMap
 
 
-async def fetch_copied_ends(client: MoveClient, other_id: str | None) -> dict[TopicPartition, int]:
-    """Where the records of this cluster begin that are not copies, in topics that were copied with their offsets.
-
-    Raises ClientError, MoveError.
-    """
-    ends = {}
-    for name in sorted(await moves_from(client, other_id, keeping_offsets=True)):
-        for partition, known in (await fetch_progress(client, name, range(SLOTS), settled=True)).items():
-            ends[partition] = known.target_end
-    return ends
-
-
-def read_opposite(
-    source: ClientProperties, target: ClientProperties, *, settled: bool = False
+async def _fetch_opposite(
+    source: MoveClient, target: MoveClient, *, keeping_offsets: bool = False
 ) -> dict[TopicPartition, OffsetMap]:
-    """What was copied from the target to the source. For ``settled`` see :func:`fetch_progress`.
+    """The checkpoints of moves from the target to the source, unless one of their topics was deleted since then."""
+    maps: dict[TopicPartition, OffsetMap] = {}
+    for name in sorted(await moves_from(source, (await target.metadata()).cluster_id, keeping_offsets=keeping_offsets)):
+        copied = await fetch_progress(source, name, range(SLOTS), settled=True)
+        replaced = await find_conflicts(target, source, name, {topic for topic, _ in copied}, {})
+        maps |= {partition: known for partition, known in copied.items() if partition.topic not in replaced}
+    return maps
+
+
+async def fetch_copied_ends(source: MoveClient, target: MoveClient) -> dict[TopicPartition, int]:
+    """Where the records of the source begin that are not copies, in topics that were copied with their offsets.
 
     Raises ClientError, MoveError.
     """
+    maps = await _fetch_opposite(source, target, keeping_offsets=True)
+    return {partition: known.target_end for partition, known in maps.items()}
+
+
+def read_opposite(source: ClientProperties, target: ClientProperties) -> dict[TopicPartition, OffsetMap]:
+    """What was copied from the target to the source. Raises ClientError, MoveError."""
 
     async def read(here: MoveClient) -> dict[TopicPartition, OffsetMap]:
         async with MoveClient(target) as there:
-            other_id = (await there.metadata()).cluster_id
-        maps: dict[TopicPartition, OffsetMap] = {}
-        for name in sorted(await moves_from(here, other_id)):
-            maps |= await fetch_progress(here, name, range(SLOTS), settled=settled)
-        return maps
+            return await _fetch_opposite(here, there)
 
     return with_client(source, read)

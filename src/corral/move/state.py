@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
+from corral.kafka.admin.identity import Identity
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.errors import MoveError
 from corral.move.inventory import PROGRESS_TOPIC, is_glob
@@ -27,6 +28,7 @@ FORMAT_KEY: Final = ("format",)
 VERSION: Final = 1
 """Covers the keys and values of checkpoints, and how partitions map to slots. Without the record it is 1."""
 
+BINDING: Final = "identity"
 LOSS: Final = "loss"
 PATTERN: Final = "pattern"
 SETTINGS: Final = "settings"
@@ -57,6 +59,19 @@ def decode_state(records: Iterable[tuple[bytes | None, bytes | None]], address: 
 def state_of(state: Entries, kind: str, move: str) -> dict[tuple[str, ...], Any]:
     """The state records of one kind and one move, by the rest of their keys."""
     return {key[2:]: value for key, value in state.items() if key[:2] == (kind, move) and value is not None}
+
+
+class Binding(NamedTuple):
+    """The two topics that the checkpoints of a move belong to."""
+
+    source: Identity = Identity(None, None)
+    target: Identity = Identity(None, None)
+
+
+def binding_of(state: Entries, move: str, topic: str) -> Binding | None:
+    """None if the move has not begun with the topic, or an earlier release has."""
+    value = state.get((BINDING, move, topic))
+    return None if value is None else Binding(Identity(*value["source"]), Identity(*value["target"]))
 
 
 class Report(NamedTuple):

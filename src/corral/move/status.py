@@ -100,7 +100,7 @@ class Status:
         async with MoveClient(self._source) as source, MoveClient(self._target) as target:
             options = ReadOptions(
                 until={partition: span.stop for partition, span in offsets.items()},
-                loop_prevention=LoopPrevention(source, (await target.metadata()).cluster_id),
+                loop_prevention=LoopPrevention(source, target, (await target.metadata()).cluster_id),
                 keeps_offsets=True,
             )
             starts = {partition: span.start for partition, span in offsets.items()}

@@ -156,9 +156,10 @@ class Worker:
                 )
             await asyncio.to_thread(create_progress_topic, self._target)
             await target.retry(lambda: record_format(target))
-            self._copied_ends = await fetch_copied_ends(source, target_id)
+            self._copied_ends = await fetch_copied_ends(source, target)
+            loop_prevention = LoopPrevention(source, target, target_id)
             context = CopyContext(
-                *(self._name, self._source, self._target, source_id, LoopPrevention(source, target_id), self._pace),
+                *(self._name, self._source, self._target, source_id, loop_prevention, self._pace),
                 *(self._copied_ends, self._identities, self._max_bytes, self._time_rules.topics),
             )
             shared = (

@@ -454,3 +454,19 @@ def test_own_records_come_behind_all_offsets_of_the_source(brokers, monkeypatch,
     assert target.records(name)[-1].offset == 11
     assert "1 record copied" in move((target, source), name, "run", "--once")
     assert "the same, 11 and 11 records" in move(brokers, name, "verify")
+
+
+@pytest.mark.parametrize(("name", "options"), [("return-plain", []), ("return-kept", ["--keep-offsets"])])
+def test_copies_return_when_their_topic_is_gone(brokers, name, options):
+    source, target = brokers
+    source.create_topic(name)
+    write(source, name, range(10))
+    delete_records(source, (name, 0), 2)
+    move(brokers, name, "run", "--once", *options)
+    assert move((target, source), name, "run", "--once").startswith("0 records copied")
+    delete_topic(source, name)
+    first = target.records(name)[0].offset
+    create_group(target, "classic", name, (name, 0), first + 5)
+    back = ["--from", target.address, "--to", source.address, "--name", f"{name}-back", "--topic", name]
+    assert "8 records copied" in command("move", "run", "--once", *back)
+    assert f"from {first + 5} to 5" in command("move", "cutover", name, *back)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from corral.kafka.admin.identity import Identity, fetch_identities
 from corral.kafka.protocol.partitions import EARLIEST, LATEST, TopicPartition
@@ -10,7 +10,7 @@ from corral.move.checkpoints.topic import SLOTS, fetch_progress, read_state, wri
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.fetching import walk
 from corral.move.copy.loop_prevention import moves_from
-from corral.move.state import state_of
+from corral.move.state import BINDING, Binding, binding_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
@@ -18,28 +18,23 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
     from corral.move.checkpoints.ranges import OffsetMap
 
-_BINDING: Final = "identity"
 
-
-async def _read_bindings(target: MoveClient, move: str) -> dict[str, tuple[Identity, Identity]]:
+async def _read_bindings(target: MoveClient, move: str, topics: Collection[str]) -> dict[str, Binding]:
     state, _ = await read_state(target)
-    return {
-        topic: (Identity(*value["source"]), Identity(*value["target"]))
-        for (topic,), value in state_of(state, _BINDING, move).items()
-    }
+    return {topic: binding for topic in topics if (binding := binding_of(state, move, topic))}
 
 
 async def bind(source: MoveClient, target: MoveClient, move: str, topics: Collection[str]) -> dict[str, Identity]:
     """Store the identities of topics that have none yet. Returns those at the source. Raises ClientError, MoveError."""
-    bindings = await _read_bindings(target, move)
+    bindings = await _read_bindings(target, move, topics)
     new = [topic for topic in topics if topic not in bindings]
     if new:
         ours, theirs = await fetch_identities(source, new), await fetch_identities(target, new)
-        added = {topic: (ours[topic], theirs[topic]) for topic in ours.keys() & theirs.keys()}
-        state = {(_BINDING, move, topic): {"source": pair[0], "target": pair[1]} for topic, pair in added.items()}
+        added = {topic: Binding(ours[topic], theirs[topic]) for topic in ours.keys() & theirs.keys()}
+        state = {(BINDING, move, topic): binding._asdict() for topic, binding in added.items()}
         await write_state(target, dict(state.items()))
         bindings |= added
-    return {topic: pair[0] for topic, pair in bindings.items()}
+    return {topic: binding.source for topic, binding in bindings.items()}
 
 
 async def find_conflicts(
@@ -53,16 +48,16 @@ async def find_conflicts(
 
     Where ids are not known, the checkpoints in ``maps`` are compared with both logs instead.
     """
-    bindings = await _read_bindings(target, move)
+    bindings = await _read_bindings(target, move, topics)
     begun = (bindings.keys() | {topic for topic, _ in maps}) & set(topics)
     if not begun:
         return {}
     ours, theirs = await fetch_identities(source, begun), await fetch_identities(target, begun)
-    unknown = Identity(None, None), Identity(None, None)
+    unknown = Binding()
     reasons: dict[str, str | None] = {}
     for topic in begun:
         before = bindings.get(topic, unknown)
-        reasons[topic] = before[0].conflict(ours.get(topic), source.address) or before[1].conflict(
+        reasons[topic] = before.source.conflict(ours.get(topic), source.address) or before.target.conflict(
             theirs.get(topic), target.address
         )
     for partition, copied in maps.items():

@@ -2,15 +2,20 @@
 
 Each batch names its producer. A worker records the id of its producer at the target before it copies anything. So the
 move in the other direction, which reads there, knows which batches are copies. The records themselves need no mark.
+
+A copy is left out only while the topic that it came from exists. One that was created again does not have the record.
 """
 
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
+from corral.kafka.admin.identity import Identity, fetch_identities
+from corral.kafka.client.errors import UnavailableError
 from corral.kafka.records.batch import NO_PRODUCER
 from corral.move.checkpoints.topic import read_state, write_state
+from corral.move.state import Binding, binding_of
 
 if TYPE_CHECKING:
     from corral.move.client import MoveClient
@@ -21,26 +26,43 @@ _PRODUCER: Final = "producer"
 class LoopPrevention:
     """Knows the producers at the source that copy from the target."""
 
-    def __init__(self, source: MoveClient, target_id: str | None) -> None:
+    def __init__(self, source: MoveClient, target: MoveClient, target_id: str | None) -> None:
         """``target_id`` is the id of the target's cluster."""
-        self.producers: set[int] = set()
         self._source = source
+        self._target = target
         self._target_id = target_id
+        self._state: dict[tuple[str, ...], Any] = {}
+        self._moves: dict[int, str] = {}
+        """The move of each producer that copies from the target."""
+        self._identities: dict[str, Identity] = {}
+        """Of the target's topics."""
         self._known: set[int] = set()
         self._position = 0
         self._reading = asyncio.Lock()
 
-    async def learn(self, producers: set[int]) -> None:
-        """Look up producers that have not been seen before. Raises ClientError, MoveError."""
+    async def returning(self, topic: str, producers: set[int]) -> set[int]:
+        """Those of the producers whose records the target's topic has already. Raises ClientError, MoveError."""
+        await self._learn(producers)
+        copiers = producers & self._moves.keys()
+        if copiers and topic not in self._identities:
+            self._identities |= await fetch_identities(self._target, [topic])
+            if topic not in self._identities:
+                raise UnavailableError(f"{self._target.address} does not have the topic {topic}")
+        origins = {each: (binding_of(self._state, self._moves[each], topic) or Binding()).source for each in copiers}
+        return {each for each in copiers if not origins[each].conflict(self._identities[topic], self._target.address)}
+
+    async def _learn(self, producers: set[int]) -> None:
+        """Look up producers that have not been seen before."""
         if producers <= self._known:
             return
         async with self._reading:
             if producers <= self._known:
                 return
             state, self._position = await read_state(self._source, self._position)
+            self._state |= state
             for key, value in state.items():
                 if key[0] == _PRODUCER and value["from"] == self._target_id:
-                    self.producers.add(int(key[1]))
+                    self._moves[int(key[1])] = value["move"]
             self._known |= producers
 
 

@@ -245,13 +245,14 @@ class Reader:
         assert isinstance(records, bytes)
         try:
             records = upgrade(records)
+            returning: set[int] = set()
             if options.loop_prevention is not None:
-                await options.loop_prevention.learn(transactional_producers(records))
+                returning = await options.loop_prevention.returning(partition.topic, transactional_producers(records))
             batches, self._positions[partition] = select(
                 records,
                 self._positions[partition],
                 aborted_of(data),
-                () if options.loop_prevention is None else options.loop_prevention.producers,
+                returning,
                 keeps_offsets=options.keeps_offsets,
                 stop=None if options.until is None else options.until[partition],
                 max_bytes=options.max_bytes.get(partition.topic, NO_LIMIT),

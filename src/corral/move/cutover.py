@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from corral.move.checkpoints.bindings import read_conflicts
+from corral.move.checkpoints.bindings import describe_conflict, find_contradictions, read_conflicts
 from corral.move.checkpoints.cutovers import read_cutover_offsets, write_cutover_offsets
 from corral.move.checkpoints.ranges import OffsetMap
 from corral.move.checkpoints.topic import read_progress
+from corral.move.client import MoveClient, with_client
 from corral.move.copy.fetching import find_other
 from corral.move.errors import MoveError
 from corral.move.group_offsets import commit, read_groups
@@ -84,6 +85,7 @@ class Cutover:
             raise MoveError("; ".join(conflicts.values()))
         left_ends = read_ends(self.leaving, [topics[topic] for topic in read])
         forth = read_progress(self._target, self._name, settled=True)
+        self._check_logs({partition: forth[partition] for partition in group.offsets if partition in forth})
         back = read_opposite(self._source, self._target)
         ends = read_ends(self.entering, read_topics(self.entering, read).values(), committed=False)
         if self._is_back:
@@ -102,6 +104,16 @@ class Cutover:
                 step or self._step(name, partition, offset, ends[partition], forth.get(partition), back.get(partition))
             )
         return group, steps
+
+    def _check_logs(self, maps: Mapping[TopicPartition, OffsetMap]) -> None:
+        """Raise MoveError if a log was truncated after it was copied: its offsets cannot be translated."""
+
+        async def find(target: MoveClient) -> dict[TopicPartition, str]:
+            async with MoveClient(self._source) as source:
+                return await find_contradictions(source, target, self._name, maps)
+
+        for partition, reason in with_client(self._target, find).items():
+            raise MoveError(describe_conflict(partition.topic, reason))
 
     def _step(
         self,

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.errors import ClientError
-from corral.move.checkpoints.bindings import read_conflicts
+from corral.move.checkpoints.bindings import describe_conflict, read_conflicts
 from corral.move.checkpoints.topic import read_progress, read_state
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.loop_prevention import LoopPrevention
@@ -67,13 +67,15 @@ class Status:
         conflicts = read_conflicts(self._source, self._target, self._name, self.topics)
         problems = {*conflicts.values(), *(problem for worker in self.workers for problem in worker.problems)}
         ends = read_ends(self._source, self.topics.values())
+        maps = read_progress(self._target, self._name)
         high_watermarks = read_ends(self._source, self.topics.values(), committed=False)
         rows = {topic: TopicStatus() for topic in self.topics}
-        maps = read_progress(self._target, self._name)
         behind = {}
         for partition, (first, end) in ends.items():
             row = rows[partition.topic]
             known = None if partition.topic in conflicts else maps.get(partition)
+            if known is not None and known.copied_until > high_watermarks[partition][1]:
+                problems.add(describe_conflict(partition.topic, f"the source has truncated {partition}"))
             row.copied += 0 if known is None else len(known)
             behind[partition] = range(max(first, 0 if known is None else known.copied_until), end)
             if hidden := range(end, high_watermarks[partition][1]):

@@ -14,6 +14,7 @@ from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
 from corral.kafka.admin import single_records
+from corral.kafka.admin.identity import Identity
 from corral.kafka.client.properties import ClientProperties
 from corral.kafka.protocol import partitions
 from corral.kafka.records.batch import Record, build_batch
@@ -470,3 +471,21 @@ def test_copies_return_when_their_topic_is_gone(brokers, name, options):
     back = ["--from", target.address, "--to", source.address, "--name", f"{name}-back", "--topic", name]
     assert "8 records copied" in command("move", "run", "--once", *back)
     assert f"from {first + 5} to 5" in command("move", "cutover", name, *back)
+
+
+@pytest.mark.parametrize(
+    ("name", "side", "count", "reason"),
+    [("short", 0, 5, "fewer records"), ("regrown", 0, 15, "differs"), ("lost", 1, 5, "fewer records")],
+)
+def test_a_log_that_was_truncated_and_kept_its_id_does_not_continue(brokers, monkeypatch, name, side, count, reason):
+    monkeypatch.setattr(Identity, "conflict", lambda *_: None)
+    brokers[0].create_topic(name)
+    write(brokers[0], name, range(10))
+    move(brokers, name, "run", "--once")
+    delete_topic(brokers[side], name)
+    brokers[side].create_topic(name, retention_ms=-1)
+    write(brokers[side], name, range(100, 100 + count))
+    create_group(brokers[0], "classic", name, (name, 0), 4)
+    for arguments in (("run", "--once"), ("cutover", name)):
+        assert reason in move(brokers, name, *arguments, status=1)
+    assert name != "short" or "has truncated short-0" in move(brokers, name, "status")

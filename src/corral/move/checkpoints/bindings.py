@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import asyncio
+import logging
+from typing import TYPE_CHECKING, Final
 
 from corral.kafka.admin.identity import Identity, fetch_identities
 from corral.kafka.protocol.partitions import EARLIEST, LATEST, TopicPartition
@@ -17,6 +19,10 @@ if TYPE_CHECKING:
 
     from corral.kafka.client.properties import ClientProperties
     from corral.move.checkpoints.ranges import OffsetMap
+
+_COMPARING_S: Final = 10.0
+
+log = logging.getLogger("corral.move")
 
 
 async def _read_bindings(target: MoveClient, move: str, topics: Collection[str]) -> dict[str, Binding]:
@@ -60,40 +66,72 @@ async def find_conflicts(
         reasons[topic] = before.source.conflict(ours.get(topic), source.address) or before.target.conflict(
             theirs.get(topic), target.address
         )
-    for partition, copied in maps.items():
-        topic = partition.topic
-        if topic in begun and not reasons[topic] and not all(side.topic_id for side in bindings.get(topic, unknown)):
-            keeps_offsets = move in await moves_from(target, ours[topic].cluster_id, keeping_offsets=True)
-            reasons[topic] = await _contradiction(source, target, partition, copied, keeps_offsets=keeps_offsets)
-    return {
-        topic: f"{topic} cannot continue from its checkpoints: {reason}. To copy it from the beginning, make sure that"
+    unbound = {topic for topic in begun if not all(side.topic_id for side in bindings.get(topic, unknown))}
+    doubtful = {each: copied for each, copied in maps.items() if each.topic in unbound and not reasons[each.topic]}
+    found = await find_contradictions(source, target, move, doubtful, limit_s=None)
+    reasons |= {partition.topic: reason for partition, reason in found.items()}
+    return {topic: describe_conflict(topic, reason) for topic, reason in sorted(reasons.items()) if reason}
+
+
+def describe_conflict(topic: str, reason: str) -> str:
+    """A message with the next step."""
+    return (
+        f"{topic} cannot continue from its checkpoints: {reason}. To copy it from the beginning, make sure that"
         " the target does not have the old copy, and begin another move with --name"
-        for topic, reason in sorted(reasons.items())
-        if reason
-    }
-
-
-async def _contradiction(
-    source: MoveClient, target: MoveClient, partition: TopicPartition, copied: OffsetMap, *, keeps_offsets: bool
-) -> str | None:
-    """Why the logs cannot be those that a checkpoint was written for; None if they can."""
-    # With kept offsets the checkpoint also counts offsets without records, which the target does not get.
-    sides = (
-        (source, copied.source_end, copied.copied_until),
-        (target, copied.target_end, 0 if keeps_offsets else copied.target_end),
     )
-    last = []
-    for client, after, least_end in sides:
-        if not await client.current_leaders([partition]):
-            return f"{client.address} has no leader for partition {partition.partition}"
-        first, end = await client.offset(partition, EARLIEST), await client.offset(partition, LATEST)
-        if end < least_end:
-            return f"partition {partition.partition} has fewer records at {client.address} than were copied"
-        if first < after <= end:
-            last += [(record.key, record.value) async for _, record in walk(client, *partition, after - 1, after)]
-    if len(set(last)) > 1:
-        return f"the last record that was copied of partition {partition.partition} differs between the clusters"
-    return None
+
+
+async def find_contradictions(
+    source: MoveClient,
+    target: MoveClient,
+    move: str,
+    maps: Mapping[TopicPartition, OffsetMap],
+    *,
+    limit_s: float | None = _COMPARING_S,
+) -> dict[TopicPartition, str]:
+    """Why a log cannot be the one that its checkpoint was written for. Raises ClientError, MoveError.
+
+    A log can lose its end and keep its id: after an unclean election, or with a disk from a snapshot. Then other records
+    get the same offsets. ``limit_s`` is for reading the last copied records, which may be in a slow remote log.
+    """
+    if not maps:
+        return {}
+    keeps_offsets = move in await moves_from(target, (await source.metadata()).cluster_id, keeping_offsets=True)
+    reasons = {}
+    readable = dict(maps)
+    for client in (source, target):
+        counts = {topic.name: len(topic.partitions) for topic in (await client.metadata(each.topic for each in maps)).topics}
+        for topic, index in maps:
+            if 0 < counts.get(topic, 0) <= index:
+                reasons[TopicPartition(topic, index)] = f"{client.address} has no partition {index}"
+        asked = maps.keys() - reasons.keys()
+        firsts, ends = await client.offsets(asked, EARLIEST), await client.offsets(asked, LATEST)
+        for partition in asked:
+            copied = maps[partition]
+            after = copied.source_end if client is source else copied.target_end
+            # With kept offsets, the copier continues at the target's end, wherever that is.
+            if ends[partition] < (copied.copied_until if client is source else 0 if keeps_offsets else after):
+                reasons[partition] = (
+                    f"partition {partition.partition} has fewer records at {client.address} than were copied"
+                )
+            if not firsts[partition] < after <= ends[partition]:
+                readable.pop(partition, None)
+    try:
+        async with asyncio.timeout(limit_s):
+            for partition in sorted(readable.keys() - reasons.keys()):
+                last = {
+                    (record.key, record.value)
+                    for client, after in ((source, maps[partition].source_end), (target, maps[partition].target_end))
+                    async for _, record in walk(client, *partition, after - 1, after)
+                }
+                if len(last) > 1:
+                    reasons[partition] = (
+                        f"the last record that was copied of partition {partition.partition} differs between the"
+                        " clusters"
+                    )
+    except TimeoutError:
+        log.warning("not all of the last copied records could be compared in time; `corral move verify` compares them")
+    return reasons
 
 
 def read_conflicts(

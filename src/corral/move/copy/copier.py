@@ -14,6 +14,7 @@ from corral.kafka.client.client import TIMEOUT_S
 from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.partitions import EARLIEST, TopicPartition
 from corral.kafka.records.keyed import keyed_batch
+from corral.move.checkpoints.bindings import describe_conflict, find_contradictions
 from corral.move.checkpoints.reports import write_losses
 from corral.move.checkpoints.topic import fetch_entries, maps_of
 from corral.move.checkpoints.writer import CheckpointWriter
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
 
     from corral.kafka.admin.identity import Identity
     from corral.kafka.client.properties import ClientProperties
+    from corral.move.checkpoints.ranges import OffsetMap
     from corral.move.copy.loop_prevention import LoopPrevention
     from corral.move.copy.pace import Pace
     from corral.move.copy.reading import Chunk, Reader
@@ -170,6 +172,7 @@ class Copier:
             entries = await fetch_entries(client, [self._slot], settled=True)
             checkpoints = CheckpointWriter(context.name, entries)
             done = maps_of(entries, context.name)
+            wanted = await self._without_truncated(client, wanted, done)
             # If the source has deleted the records at a checkpoint, the reader finds and reports that.
             self._positions = {
                 each: max(done[each].copied_until, context.copied_ends.get(each, 0)) if each in done else first
@@ -181,6 +184,21 @@ class Copier:
         finally:
             client.close()
             writer.close()
+
+    async def _without_truncated(
+        self, target: MoveClient, wanted: Mapping[TopicPartition, int], done: Mapping[TopicPartition, OffsetMap]
+    ) -> dict[TopicPartition, int]:
+        """The partitions whose logs fit their checkpoints. The others fail.
+
+        A log is only truncated when its leader changes or starts, and then the copier begins again.
+        """
+        maps = {partition: done[partition] for partition in wanted if partition in done}
+        async with MoveClient(self._context.source) as source:
+            reasons = await find_contradictions(source, target, self._context.name, maps)
+        for partition, reason in reasons.items():
+            self.failed[partition] = MoveError(describe_conflict(partition.topic, reason))
+            log.error("%s", self.failed[partition])
+        return {partition: first for partition, first in wanted.items() if partition not in reasons}
 
     def _read_options(self, *, keeps_offsets: bool = False) -> ReadOptions:
         context = self._context

@@ -154,7 +154,8 @@ async def walk(
     silence: Silence | None = None
     settling = Silence()
     while leader is not None and (stop is None or position < stop):
-        data = await _fetch(client, leader, partition, position)
+        # The first batch comes whole in any case.
+        data = await _fetch(client, leader, partition, position, 1 if stop == position + 1 else FETCH_BYTES)
         if data is None:
             silence = silence or Silence()
             silence.check(client.address, partition, position, -1)

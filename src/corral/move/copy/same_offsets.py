@@ -45,6 +45,7 @@ class SameOffsetsCopier(Copier):
             await record_copies(client, context.source_id, context.name)
             ends = await client.offsets(wanted, LATEST)
             done = await fetch_progress(client, context.name, [self._slot], settled=True)
+            wanted = await self._without_truncated(client, wanted, done)
             self._positions = {}
             for partition, first in wanted.items():
                 reached = max(ends[partition], done[partition].copied_until if partition in done else 0)

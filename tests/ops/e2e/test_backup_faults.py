@@ -10,9 +10,10 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
 from corral.kafka.client.properties import ClientProperties
+from corral.kafka.records.batch import Record, build_batch
 from corral.move.inventory import change_settings
 from corral.ops.backup import records
-from corral.ops.backup.archive import Archive
+from corral.ops.backup.archive import PLAIN_BATCHES, Archive, RecordObject
 from corral.ops.backup.saving import Backup
 from corral.testing import Broker, Server
 from tests.support.kafka.random_cluster import LIMIT_S, MONTH_AGO_MS, command, delete_records, producer_of, settings_of
@@ -164,3 +165,30 @@ def test_znodes_that_the_client_cannot_see_completely(tmp_path):
             assert expected in output
             assert "'ip" not in output
             command("shell", "--server", new.address, "set", "/public", "changed", status=1)
+
+
+@pytest.mark.parametrize("has_begun", [False, True])
+def test_compaction_during_a_backup_neither_loses_nor_revives_a_key(brokers, tmp_path, has_begun):
+    topic, target = f"table-{has_begun}", brokers[1]
+    with Broker(log_cleaner_backoff_ms=20) as source:
+        source.create_topic(topic, cleanup_policy="compact", segment_ms=1, delete_retention_ms=0)
+        change_settings(ClientProperties(bootstrap_servers=source.address), topic, {"min.cleanable.dirty.ratio": "0"})
+        for key in "abc":
+            fill(source, topic, ["old"], key=key)
+        begin_backup(source, topic, tmp_path)
+        if has_begun:
+            name = RecordObject(topic, 0, range(1), PLAIN_BATCHES).name
+            Archive(str(tmp_path)).put(name, build_batch([Record(0, MONTH_AGO_MS, b"a", b"old")]))
+        producer = producer_of(source)
+        producer.produce(topic, None, "a")
+        producer.produce(topic, "new", "b")
+
+        def is_compacted():
+            fill(source, topic, ["last"], key="z")
+            return [(each.key, each.value) for each in source.records(topic)[:2]] == [(b"c", b"old"), (b"b", b"new")]
+
+        producer.flush()
+        wait_until(is_compacted)
+        assert "intact" in command("backup", tmp_path, "-b", source.address)
+    command("restore", tmp_path, "-b", target.address, "--yes")
+    assert {each.key: each.value for each in target.records(topic)} == {b"b": b"new", b"c": b"old", b"z": b"last"}

@@ -22,7 +22,7 @@ from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.fetched import has_whole_batch
 from corral.kafka.records.legacy import upgrade
 from corral.move.client import MoveClient
-from corral.move.copy.batches import NO_LIMIT, select, transactional_producers
+from corral.move.copy.batches import NO_LIMIT, has_gaps, select, transactional_producers
 from corral.move.copy.fetching import COMMITTED, FETCH_BYTES, PAUSE_S, Silence, is_compacted_away
 from corral.move.copy.pace import Pace
 from corral.move.errors import PartitionError
@@ -53,6 +53,8 @@ class Chunk(NamedTuple):
     """The high watermark of the partition."""
     deleted: range = range(0)
     """Offsets before ``position`` that the source deleted before they were read."""
+    has_gaps: bool = False
+    """Whether compaction has removed records since the last chunk's position."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -224,7 +226,7 @@ class Reader:
             raise PartitionError(partition, f"cannot read from {self._address}: {BrokerError(data.error_code)}")
         if data.error_code:
             raise UnavailableError(f"cannot read {partition} from {self._address}: {BrokerError(data.error_code)}")
-        batches = await self._select(partition, data) if data.records else ()
+        records, batches = await self._select(partition, data) if data.records else (b"", ())
         end = stable_end(data)
         if self._options.until is not None:
             end = min(end, self._options.until[partition])
@@ -234,13 +236,16 @@ class Reader:
             self._silences.pop(partition, None)
         is_news = self._positions[partition] != before or partition not in self._ends
         self._ends[partition] = end
-        return Chunk(partition, batches, self._positions[partition], data.high_watermark) if is_news else None
+        if not is_news:
+            return None
+        passed = range(before, self._positions[partition])
+        return Chunk(partition, batches, passed.stop, data.high_watermark, has_gaps=has_gaps(records, passed))
 
     async def _leads(self, broker: int, partition: TopicPartition) -> bool:
         return (await self._client.current_leaders([partition])).get(partition) == broker
 
-    async def _select(self, partition: TopicPartition, data: FetchPartitionData) -> Sequence[Copied]:
-        """The batches to copy. Moves the position."""
+    async def _select(self, partition: TopicPartition, data: FetchPartitionData) -> tuple[bytes, Sequence[Copied]]:
+        """All batches in today's format, and those to copy. Moves the position."""
         options, records = self._options, data.records
         assert isinstance(records, bytes)
         try:
@@ -259,7 +264,7 @@ class Reader:
             )
         except ProtocolError as error:
             raise PartitionError(partition, f"cannot read from {self._address}: {error}") from error
-        return batches
+        return records, batches
 
     async def _bear_silence(self, leader: int, partition: TopicPartition, end: int, *, has_room: bool) -> None:
         """The broker has offsets up to ``end``, and has sent nothing of them."""

@@ -124,6 +124,10 @@ class Archive:
                     raise BackupError(f"cannot create {self._folder}: {error.strerror}") from None
             self._store.put(name, io.BytesIO(data))
 
+    def delete(self, name: str) -> None:
+        """Remove an object that an earlier attempt has written."""
+        self._store.delete([name])
+
     def get(self, name: str) -> bytes:
         """Read an object. After :meth:`open_finished` it is compared with its checksum."""
         data = self._store.get(name)

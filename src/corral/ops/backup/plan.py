@@ -40,6 +40,21 @@ class Topic:
     hidden: list[tuple[int, int, int]] = field(default_factory=list)
     """Partition, first and next offset of what an open transaction kept out of the backup."""
 
+    @property
+    def effective(self) -> dict[str, str]:
+        """The settings that were in effect."""
+        return self.inherited | self.settings
+
+    @property
+    def is_compacted(self) -> bool:
+        return "compact" in self.effective.get("cleanup.policy", "")
+
+    def extend(self, partition: int, end: int) -> None:
+        """Plan to save a partition up to a later offset."""
+        self.partitions[partition] = self.partitions[partition][0], end
+        rows = [(index, max(first, end) if index == partition else first, stop) for index, first, stop in self.hidden]
+        self.hidden[:] = [(index, first, stop) for index, first, stop in rows if first < stop]
+
 
 @dataclass(frozen=True, slots=True)
 class Plan:

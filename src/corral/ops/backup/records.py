@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
 import cramjam
 
+from corral.kafka.admin.offsets import list_offsets
 from corral.kafka.client.errors import ClientError
-from corral.kafka.protocol.partitions import TopicPartition
+from corral.kafka.protocol.partitions import LATEST, TopicPartition
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import HEADER_BYTES, BatchHeader, scan_records
 from corral.kafka.records.compression import decompress
@@ -19,7 +21,7 @@ from corral.move.copy.batches import select
 from corral.move.copy.reading import ReadOptions, reading
 from corral.move.inventory import describe_open
 from corral.move.topic_settings import batch_limit
-from corral.ops.backup.archive import BATCHES, DELETED, PLAIN_BATCHES, BackupError, RecordObject
+from corral.ops.backup.archive import BATCHES, DELETED, PLAIN_BATCHES, PLAN, BackupError, RecordObject
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -27,21 +29,34 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
     from corral.move.copy.batches import Copied
     from corral.ops.backup.archive import Archive
-    from corral.ops.backup.plan import Topic
+    from corral.ops.backup.plan import Plan, Topic
 
 _OBJECT_BYTES: Final = 32 << 20
 _WAIT_S: Final = 1.0
 _ZSTD_LEVEL: Final = 3
+_DAY_MS: Final = 86_400_000
+"""The default of delete.retention.ms."""
 
 
 class PartitionSaver:
-    """Saves the planned offsets of one partition from an offset on."""
+    """Saves the planned offsets of one partition from an offset on.
+
+    Compaction may remove a planned record for a newer one behind the planned end. Its key would be missing altogether.
+    So where compaction has left gaps, the plan is extended to the partition's present end.
+    """
 
     def __init__(
-        self, source: ClientProperties, archive: Archive, topic: Topic, partition: int, advance: Callable[[int], None]
+        self,
+        source: ClientProperties,
+        archive: Archive,
+        plan: Plan,
+        topic: Topic,
+        partition: int,
+        advance: Callable[[int], None],
     ) -> None:
         self._source = source
         self._archive = archive
+        self._plan = plan
         self._topic = topic
         self._partition = TopicPartition(topic.name, partition)
         self._advance = advance
@@ -51,26 +66,38 @@ class PartitionSaver:
         self._waiting: list[bytearray] = []
         """The batches between the start and the position."""
         self._waiting_bytes = 0
+        self._has_gaps = False
 
     async def save(self, saved: Sequence[RecordObject]) -> None:
         """Continue after the objects of an earlier attempt. Raises BackupError, ClientError, MoveError, StoreError."""
-        if saved:
+        if saved and saved[-1].offsets.stop < self._end and self._may_lack_tombstones():
+            # The last ones first, so that the rest has no gap if this is interrupted.
+            for stored in reversed(saved):
+                await asyncio.to_thread(self._archive.delete, stored.name)
+        elif saved:
             self._advance(saved[-1].offsets.stop - self._start)
             self._start = self._position = saved[-1].offsets.stop
         while self._position < self._end:
             await MoveClient(self._source).retry(self._read)
-        await self._store(BATCHES)
+            if self._position >= self._end:
+                await self._store(BATCHES)
+
+    def _may_lack_tombstones(self) -> bool:
+        """Whether compaction has had the time to remove the tombstones of records that were saved."""
+        age_ms = (datetime.now(UTC) - datetime.fromisoformat(self._plan.made)).total_seconds() * 1000
+        return self._topic.is_compacted and age_ms > int(self._topic.effective.get("delete.retention.ms", _DAY_MS))
 
     async def _read(self) -> None:
         """Read to the end. It returns early if a broker fails after some progress, so that the timeout begins again."""
-        topic, before = self._topic, self._position
-        options = ReadOptions({self._partition: self._end}, {topic.name: topic.identity}, keeps_offsets=True)
+        topic, before, end = self._topic, self._position, self._end
+        options = ReadOptions({self._partition: end}, {topic.name: topic.identity}, keeps_offsets=True)
         try:
             async with reading(self._source, {self._partition: self._position}, options) as reader:
-                while self._position < self._end:
+                while self._position < end:
                     for chunk in await reader.next(_WAIT_S):
                         if chunk.deleted:
                             await self._store(BATCHES)
+                        self._has_gaps |= chunk.has_gaps
                         self._waiting += [batch.data for batch in chunk.batches]
                         self._waiting_bytes += sum(len(batch.data) for batch in chunk.batches)
                         self._advance(chunk.position - self._position)
@@ -83,10 +110,23 @@ class PartitionSaver:
 
     async def _store(self, suffix: str) -> None:
         """Write an object for the offsets up to the position. The reader goes on meanwhile."""
+        if self._has_gaps and self._topic.is_compacted:
+            # Before the object, because an attempt that continues after it does not see its gaps.
+            await self._extend()
+        self._has_gaps = False
         if self._start < self._position:
             name = RecordObject(*self._partition, range(self._start, self._position), suffix).name
             await asyncio.to_thread(self._put, name, b"".join(self._waiting))
         self._start, self._waiting, self._waiting_bytes = self._position, [], 0
+
+    async def _extend(self) -> None:
+        async with MoveClient(self._source) as client:
+            ends = await list_offsets(client, [self._partition], LATEST, read_committed=True)
+        end = ends.complete("cannot read the offsets of {}")[self._partition]
+        if end > self._end:
+            self._topic.extend(self._partition.partition, end)
+            await asyncio.to_thread(self._archive.put, PLAN, self._plan.encode())
+            self._end = end
 
     def _put(self, name: str, batches: bytes) -> None:
         self._archive.put(name, bytes(cramjam.zstd.compress(batches, _ZSTD_LEVEL)) if batches else b"")

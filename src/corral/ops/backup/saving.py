@@ -102,7 +102,7 @@ class Backup:
         async def save(source: ClientProperties) -> None:
             for topic in self.plan.topics:
                 for partition in range(len(topic.partitions)):
-                    saver = PartitionSaver(source, self._archive, topic, partition, advance)
+                    saver = PartitionSaver(source, self._archive, self.plan, topic, partition, advance)
                     await saver.save(saved[TopicPartition(topic.name, partition)])
 
         if self._source is not None:
@@ -116,7 +116,7 @@ class Backup:
         records = 0
         missing = SavedZnodes(archive.get(ZNODES)).missing() if plan.has_znodes else []
         for topic in plan.topics:
-            contents = inspect_topic(archive, topic, objects, topic.inherited | topic.settings, advance, parses=True)
+            contents = inspect_topic(archive, topic, objects, topic.effective, advance, parses=True)
             records += contents.records
             missing += contents.missing
         archive.finish()

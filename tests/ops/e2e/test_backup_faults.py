@@ -97,6 +97,29 @@ def test_resume_refuses_a_topic_with_other_records(brokers, tmp_path):
     assert "other records" in command("restore", tmp_path, "-b", brokers[1].address, "--yes", "--resume", status=1)
 
 
+def test_resume_refuses_a_topic_that_ends_with_a_transaction_marker(brokers, tmp_path):
+    for broker in brokers:
+        broker.create_topic("marked")
+    fill(brokers[0], "marked", range(10))
+    producer = producer_of(brokers[1], **{"transactional.id": "marked"})
+    producer.init_transactions()
+    producer.begin_transaction()
+    producer.produce("marked", "other")
+    producer.commit_transaction()
+    command("backup", tmp_path, "-b", brokers[0].address, "--topic", "marked")
+    assert "other records" in command("restore", tmp_path, "-b", brokers[1].address, "--yes", "--resume", status=1)
+
+
+def test_resume_gives_a_topic_the_settings_that_it_lacks(brokers, tmp_path):
+    source, target = brokers
+    source.create_topic("early", retention_ms=-1, retention_bytes=1 << 30, segment_ms=100_000)
+    target.create_topic("early", retention_bytes=1 << 31, segment_ms=200_000)
+    command("backup", tmp_path, "-b", source.address, "--topic", "early")
+    command("restore", tmp_path, "-b", target.address, "--yes", "--resume", "--config", "segment.ms=300000")
+    expected = {"retention.ms": "-1", "retention.bytes": str(1 << 31), "segment.ms": "300000"}
+    wait_until(lambda: expected.items() <= settings_of(target, "early").items())
+
+
 def test_resume_does_not_take_deleted_records_for_restored_ones(brokers, tmp_path):
     source = brokers[0]
     source.create_topic("emptied")

@@ -7,6 +7,7 @@ from bisect import bisect_left
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.admin.single_records import fetch_records
 from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
@@ -85,11 +86,14 @@ class Appender:
         if batch is None or offset < await self._client.offset(self._partition, EARLIEST):
             return
         expected = next(read_records(bytes(batch.data)))
-        async for _, record in walk(self._client, *self._partition, offset, offset + 1):
-            if (record.key, record.value) != (expected.key, expected.value):
-                raise BackupError(
-                    f"{self._name} has other records than the backup: delete the topic, and restore again"
-                )
+        found = [record async for _, record in walk(self._client, *self._partition, offset, offset + 1)]
+        if found:
+            is_other = (found[0].key, found[0].value) != (expected.key, expected.value)
+        else:
+            # Compaction may have removed it. But what is there and hidden is a transaction's, and so not a restore's.
+            is_other = any(each.offset == offset for each in await fetch_records(self._client, self._partition, offset))
+        if is_other:
+            raise BackupError(f"{self._name} has other records than the backup: delete the topic, and restore again")
 
     async def _append(self, batches: Sequence[Copied]) -> None:
         start = 0

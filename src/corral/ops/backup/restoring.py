@@ -90,6 +90,7 @@ class TopicRestore:
         """``overrides`` replace settings of all topics. ``resume``: topics that exist are from an earlier restore."""
         self._archive = archive
         self._target = target
+        self._overrides = overrides
         self._objects = record_objects(archive.names())
         names = {topic.name for topic in topics}
         self.existing = read_topics(target, names)
@@ -139,10 +140,11 @@ class TopicRestore:
             if topic.saved.name not in self.existing
         }
         create_topics(self._target, new)
-        begun = [topic for topic in self.topics if topic.saved.name in self.existing and topic.interim]
-        for topic in begun:
-            change_settings(self._target, topic.saved.name, topic.interim)
-        if begun:
+        begun = {topic.saved.name: self._lacking(topic) for topic in self.topics if topic.saved.name in self.existing}
+        for name, settings in begun.items():
+            if settings:
+                change_settings(self._target, name, settings)
+        if any(begun.values()):
             time.sleep(_KNOWN_S)
         translated = asyncio.run(self._write_records(advance))
         for topic in self.topics:
@@ -159,6 +161,18 @@ class TopicRestore:
                     raise
                 refused.append(str(error))
         return refused
+
+    def _lacking(self, topic: RestoredTopic) -> dict[str, str]:
+        """The settings to give to a topic that exists. A client may have created it, with the broker's defaults.
+
+        Its own values stay unless they are overridden, because an earlier restore may have had other overrides.
+        """
+        own = self.existing[topic.saved.name].settings
+        return {
+            key: value
+            for key, value in topic.new.configs.items()
+            if key not in own or (key in self._overrides and value != own[key])
+        } | topic.interim
 
     async def _write_records(self, advance: Callable[[int], None]) -> dict[TopicPartition, dict[int, int]]:
         """Returns the new offset for each old one that a group has committed."""

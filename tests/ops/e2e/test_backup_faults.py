@@ -12,7 +12,7 @@ from kazoo.security import make_acl, make_digest_acl
 from corral.kafka.client.properties import ClientProperties
 from corral.kafka.records.batch import Record, build_batch
 from corral.move.inventory import change_settings
-from corral.ops.backup import records
+from corral.ops.backup import records, sequences
 from corral.ops.backup.archive import PLAIN_BATCHES, Archive, RecordObject
 from corral.ops.backup.saving import Backup
 from corral.testing import Broker, Server
@@ -215,3 +215,23 @@ def test_compaction_during_a_backup_neither_loses_nor_revives_a_key(brokers, tmp
         assert "intact" in command("backup", tmp_path, "-b", source.address)
     command("restore", tmp_path, "-b", target.address, "--yes")
     assert {each.key: each.value for each in target.records(topic)} == {b"b": b"new", b"c": b"old", b"z": b"last"}
+
+
+def test_sequential_znodes_go_on_after_the_restored_ones(tmp_path, monkeypatch):
+    with Server() as old, Server() as new:
+        client = KazooClient(old.address)
+        client.start()
+        for path in [client.create("/queue/job-", sequence=True, makepath=True) for _ in range(5)][:2]:
+            client.delete(path)
+        client.create("/days/1700000000", makepath=True)
+        client.stop()
+        client.close()
+        command("backup", tmp_path, "--coordination", old.address)
+        restore = ["restore", tmp_path, "--coordination", new.address, "--yes"]
+        with monkeypatch.context() as patch:
+            patch.setattr(sequences, "_STEPS_MAX", 1)
+            assert "Missing: new sequential znodes below /queue " in command(*restore, status=3)
+        for _ in range(2):
+            command(*restore)
+        assert new.tree() == old.tree()
+        assert "job-0000000005" in command("shell", "--server", new.address, "create", "-s", "/queue/job-")

@@ -178,6 +178,9 @@ def restore(
                 service, is_joint = Service(coordination, client_configuration), bool(plan.topics)
                 tally = znodes.restore(service, acl, overwrite=overwrite, without_brokers=is_joint, dry_run=dry_run)
                 click.echo(f"{title}: {tally}")
+                if not dry_run:
+                    _print_missing(tally.complaints)
+                    missing.extend(tally.complaints)
 
         write_znodes("  znodes", dry_run=True)
         _print_missing(missing)

@@ -14,6 +14,7 @@ from corral import client
 from corral.client.operations.encoding import Encoder
 from corral.jute.owner import OwnerKind
 from corral.ops.backup.archive import ZNODES, BackupError
+from corral.ops.backup.sequences import advance_counter, counter_of, next_numbers
 from corral.subtrees.copying import Policy, hides_passwords
 from corral.subtrees.errors import SubtreeError
 from corral.subtrees.lines import encode, ended_line, header_line, node_line, read_entries, read_header
@@ -167,6 +168,10 @@ class SavedZnodes:
         file.seek(0)
         header: dict[str, Any] = json.loads(file.readline())
         self._unreadable: list[str] = header.get("unreadable", [])
+        stats = ((line["path"], line["stat"]) for line in map(json.loads, file) if "stat" in line)
+        self._counters = {
+            path: counter_of(stat["cversion"], stat["num_children"]) for path, stat in stats if stat["num_children"]
+        }
 
     def missing(self, *, has_acl: bool = False) -> list[str]:
         """A message for each znode that is not saved completely. ``has_acl``: the user replaces incomplete ACLs."""
@@ -200,7 +205,8 @@ class SavedZnodes:
             else:
                 entries.append(entry._replace(acl=acl or _locked(entry.acl)) if hides_passwords(entry.acl) else entry)
         policy = Policy(existing=Existing.OVERWRITE if overwrite else Existing.MERGE, dry_run=dry_run)
-        service.run(lambda zookeeper: _restore(zookeeper, entries, policy, tally))
+        numbers = next_numbers((entry.path for entry in entries), self._counters)
+        service.run(lambda zookeeper: _restore(zookeeper, entries, numbers, policy, tally))
         return tally
 
 
@@ -218,7 +224,9 @@ def _without_brokers(entries: Sequence[Entry]) -> list[Entry]:
     return [entry for entry in entries if not any(is_within(path, entry.path) for path in excluded)]
 
 
-async def _restore(zookeeper: client.Client, entries: Sequence[Entry], policy: Policy, tally: Tally) -> None:
+async def _restore(
+    zookeeper: client.Client, entries: Sequence[Entry], numbers: Mapping[str, int], policy: Policy, tally: Tally
+) -> None:
     drafts = await _drafts(zookeeper, entries, is_overwriting=policy.existing is Existing.OVERWRITE)
     # The writer reads a znode before it decides, which the ACL of an earlier restore may forbid.
     _, closed = await _ask_all(zookeeper.get_acl, [entry.path for entry in entries])
@@ -233,7 +241,13 @@ async def _restore(zookeeper: client.Client, entries: Sequence[Entry], policy: P
                 yield drafts.get(entry.path, entry)
 
     await Writer(zookeeper, policy.existing, tally, dry_run=policy.dry_run).write(to_write())
-    for entry in () if policy.dry_run else reversed(entries):
+    if policy.dry_run:
+        return
+    # While the drafts still let this client create children.
+    for parent, number in numbers.items():
+        if problem := await advance_counter(zookeeper, parent, number):
+            tally.complaints.append(problem)
+    for entry in reversed(entries):
         if entry.path in drafts:
             if drafts[entry.path].data != entry.data:
                 await zookeeper.set(entry.path, entry.data)

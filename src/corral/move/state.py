@@ -29,6 +29,7 @@ VERSION: Final = 1
 """Covers the keys and values of checkpoints, and how partitions map to slots. Without the record it is 1."""
 
 BINDING: Final = "identity"
+COMPACTED: Final = "compacted"
 LOSS: Final = "loss"
 PATTERN: Final = "pattern"
 SETTINGS: Final = "settings"
@@ -127,6 +128,17 @@ def losses_in(state: Entries, move: str) -> list[Loss]:
         Loss(TopicPartition(topic, int(partition)), range(int(start), stop))
         for (topic, partition, start), stop in state_of(state, LOSS, move).items()
     ]
+
+
+def outrun_copies(state: Entries, move: str) -> dict[TopicPartition, range]:
+    """The target's offsets of copies after which the source has compacted records that were not copied yet.
+
+    A tombstone may have been among those. Then the target keeps a key that the source has deleted.
+    """
+    return {
+        TopicPartition(topic, int(partition)): range(*span)
+        for (topic, partition), span in state_of(state, COMPACTED, move).items()
+    }
 
 
 def suspended_rules(state: Entries, move: str) -> dict[str, dict[str, str | None]]:

@@ -489,3 +489,33 @@ def test_a_log_that_was_truncated_and_kept_its_id_does_not_continue(brokers, mon
     for arguments in (("run", "--once"), ("cutover", name)):
         assert reason in move(brokers, name, *arguments, status=1)
     assert name != "short" or "has truncated short-0" in move(brokers, name, "status")
+
+
+@pytest.mark.parametrize(("name", "options"), [("expired-plain", []), ("expired-kept", ["--keep-offsets"])])
+def test_verify_finds_a_key_whose_tombstone_expired_before_it_was_copied(brokers, name, options):
+    source, target = brokers
+    source.create_topic(
+        name, cleanup_policy="compact", segment_ms=1, delete_retention_ms=0, min_cleanable_dirty_ratio="0"
+    )
+    write(source, name, range(3))
+    move(brokers, name, "run", "--once", *options)
+
+    def delete_key(broker):
+        producer = producer_of(broker)
+        producer.produce(name, None, "1")
+        producer.flush()
+
+    def is_compacted():
+        producer = producer_of(source)
+        producer.produce(name, "value", "last")
+        producer.flush()
+        return all(record.key != b"1" for record in source.records(name))
+
+    delete_key(source)
+    wait_until(is_compacted)
+    move(brokers, name, "run", "--once")
+    assert "keeps 1 keys that the source has deleted, at its own offsets 1:" in move(brokers, name, "verify", status=1)
+    if not options:
+        delete_key(target)
+        write(target, name, ["own"])
+        assert "1 more only at the target" in move(brokers, name, "verify")

@@ -26,11 +26,11 @@ def verify(
 
     The exit status is 1 if it lacks any, also if they are only not copied yet.
     """
-    topics, warnings = read_scope(source, target, name, None if patterns is ALL_TOPICS else patterns)
+    topics, warnings, outrun = read_scope(source, target, name, None if patterns is ALL_TOPICS else patterns)
     if not topics:
         raise MoveError(f"no topic of {source.bootstrap_servers} matches")
     different = 0
-    for verdict in verify_topics(source, target, topics, wait):
+    for verdict in verify_topics(source, target, topics, wait, outrun):
         click.echo(verdict.text)
         report(verdict.warnings)
         different += not verdict.is_same

@@ -6,11 +6,12 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from corral.move.checkpoints.topic import write_state
-from corral.move.state import LOSS, PATTERN, WORKER
+from corral.move.state import COMPACTED, LOSS, PATTERN, WORKER
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping
 
+    from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.client import MoveClient
     from corral.move.state import Loss, Report
 
@@ -32,4 +33,11 @@ async def write_losses(target: MoveClient, move: str, losses: Iterable[Loss]) ->
     """Store losses, before a checkpoint passes over them."""
     await write_state(
         target, {(LOSS, move, topic, str(index), str(span.start)): span.stop for (topic, index), span in losses}
+    )
+
+
+async def write_outrun(target: MoveClient, move: str, copies: Mapping[TopicPartition, range]) -> None:
+    """Store the copies whose tombstones compaction may have removed, before a checkpoint passes over its gaps."""
+    await write_state(
+        target, {(COMPACTED, move, topic, str(index)): [span.start, span.stop] for (topic, index), span in copies.items()}
     )

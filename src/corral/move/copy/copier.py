@@ -15,7 +15,7 @@ from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.partitions import EARLIEST, TopicPartition
 from corral.kafka.records.keyed import keyed_batch
 from corral.move.checkpoints.bindings import describe_conflict, find_contradictions
-from corral.move.checkpoints.reports import write_losses
+from corral.move.checkpoints.reports import write_losses, write_outrun
 from corral.move.checkpoints.topic import fetch_entries, maps_of
 from corral.move.checkpoints.writer import CheckpointWriter
 from corral.move.client import MoveClient
@@ -111,6 +111,10 @@ class Copier:
         """The next offset of each partition."""
         self._checkpointed: set[TopicPartition] = set()
         """Partitions with a checkpoint of what was copied, which a group needs to move."""
+        self._copies: dict[TopicPartition, range] = {}
+        """The target's offsets from the first copy to the last committed one."""
+        self._outrun: dict[TopicPartition, range] = {}
+        """What they were when the reader last found gaps of compaction."""
 
     @property
     def is_stopped(self) -> bool:
@@ -179,6 +183,7 @@ class Copier:
                 for each, first in wanted.items()
             }
             self._checkpointed = done.keys() & wanted.keys()
+            self._copies = {each: range(known.target_start, known.target_end) for each, known in done.items()}
             async with reading(context.source, self._positions, self._read_options()) as reader:
                 await self._write_all(writer, reader, checkpoints)
         finally:
@@ -208,9 +213,13 @@ class Copier:
 
     async def _record_losses(self, chunks: list[Chunk]) -> None:
         losses = [Loss(chunk.partition, chunk.deleted) for chunk in chunks if chunk.deleted]
-        if losses:
+        gapped = (chunk.partition for chunk in chunks if chunk.has_gaps)
+        outrun = {each: span for each in gapped if (span := self._copies.get(each)) and span != self._outrun.get(each)}
+        if losses or outrun:
             async with MoveClient(self._context.target) as client:
+                await write_outrun(client, self._context.name, outrun)
                 await write_losses(client, self._context.name, losses)
+            self._outrun |= outrun
         for loss in losses:
             log.error("%s", loss)
             self._counts.losses[loss.partition, loss.offsets.start] = loss
@@ -273,5 +282,8 @@ class Copier:
         self._counts.left |= {partition: ends[partition] - position for partition, position in positions.items()}
         for topic, added in sizes.items():
             self._counts.bytes[topic] += added
-        for (topic, _), ranges in copied.items():
-            self._counts.records[topic] += sum(each.length for each in ranges)
+        for partition, ranges in copied.items():
+            self._counts.records[partition.topic] += sum(each.length for each in ranges)
+            earlier = self._copies.get(partition)
+            first = earlier.start if earlier else ranges[0].target
+            self._copies[partition] = range(first, ranges[-1].target + ranges[-1].length)

@@ -53,6 +53,7 @@ class SameOffsetsCopier(Copier):
                 is_behind = (partition in done or ends[partition] > 0) and reached < first
                 self._positions[partition] = reached if is_behind else max(first, ends[partition])
             self._checkpointed = set()
+            self._copies = {partition: range(end) for partition, end in ends.items()}
             async with reading(context.source, self._positions, self._read_options(keeps_offsets=True)) as reader:
                 while not self.is_stopped and not self._is_done():
                     chunks = await reader.next(_AGAIN_S)
@@ -78,6 +79,7 @@ class SameOffsetsCopier(Copier):
         for chunk in chunks:
             self._positions[chunk.partition] = chunk.position
             self._checkpointed.add(chunk.partition)
+            self._copies[chunk.partition] = range(chunk.position)
             self._counts.left[chunk.partition] = chunk.end - chunk.position
 
     async def _write_one(self, client: MoveClient, chunk: Chunk) -> None:

@@ -32,6 +32,8 @@ class Comparison:
     """Offsets of the source whose records the target lacks, ascending."""
     extra: int = 0
     """Records that only the target has."""
+    undeleted: list[int] = field(default_factory=list)
+    """Offsets of the target whose keys the source has deleted, ascending."""
     duplicates: int = 0
     is_reordered: bool = False
 
@@ -49,6 +51,11 @@ class Comparison:
         """The first ranges of missing offsets."""
         texts = [f"{span[0]} to {span[-1]}" if len(span) > 1 else str(span[0]) for span in self.missing[:_RANGES_SHOWN]]
         return ", ".join(texts) + (", and more" if len(self.missing) > _RANGES_SHOWN else "")
+
+    def describe_undeleted(self) -> str:
+        """The first offsets of undeleted keys."""
+        more = ", and more" if len(self.undeleted) > _RANGES_SHOWN else ""
+        return ", ".join(map(str, self.undeleted[:_RANGES_SHOWN])) + more
 
 
 def compare_logs(source: Read, target: Read, *, has_deleted: bool) -> Comparison:
@@ -117,17 +124,22 @@ def _find_missing(source: Read, target: Read) -> Comparison:
     return result
 
 
-def compare_keys(source: Read, target: Read) -> Comparison:
-    """Whether the target has the newest record of each key, for a compacted topic: older ones may be gone anywhere."""
+def compare_keys(source: Read, target: Read, copies: range = range(0)) -> Comparison:
+    """Whether the target has the newest record of each key, for a compacted topic: older ones may be gone anywhere.
+
+    The target's records at the offsets ``copies`` came from the source, so it must still have their keys.
+    """
     newest = {_key_of(record): record for record in source()}
     satisfied = {key for key, record in newest.items() if record.is_tombstone}
     arrived = set()
-    others: set[bytes | int] = set()
+    others: dict[bytes | int, int] = {}
     for copy in target():
         key = _key_of(copy)
         record = newest.get(key)
-        if record is None:
-            (others.discard if copy.is_tombstone else others.add)(key)
+        if record is None and copy.is_tombstone:
+            others.pop(key, None)
+        elif record is None:
+            others[key] = copy.offset
         elif copy.digest == record.digest:
             arrived.add(key)
             satisfied.add(key)
@@ -138,7 +150,8 @@ def compare_keys(source: Read, target: Read) -> Comparison:
             satisfied.discard(key)
     lacking = sorted(record.offset for key, record in newest.items() if key not in satisfied)
     counted = sum(not record.is_tombstone or key not in satisfied for key, record in newest.items())
-    result = Comparison(counted, extra=len(others))
+    undeleted = sorted(offset for offset in others.values() if offset in copies)
+    result = Comparison(counted, extra=len(others) - len(undeleted), undeleted=undeleted)
     result.add_missing(lacking)
     return result
 

@@ -29,9 +29,16 @@ class Verdict(NamedTuple):
 
 
 def verify_topics(
-    source: ClientProperties, target: ClientProperties, topics: Mapping[str, Topic], wait_s: float
+    source: ClientProperties,
+    target: ClientProperties,
+    topics: Mapping[str, Topic],
+    wait_s: float,
+    outrun: Mapping[TopicPartition, range],
 ) -> Iterator[Verdict]:
-    """Compare each partition of these topics of the source. Raises MoveError, KafkaException."""
+    """Compare each partition of these topics of the source. Raises MoveError, KafkaException.
+
+    ``outrun`` has offsets of the target at which a key that the source lacks counts as a fault.
+    """
     copies = read_topics(target, topics)
     # A cluster with this topic is the target of a move, too. Then each cluster has its own order of the records.
     needs_order = PROGRESS_TOPIC not in read_cluster(source).topics
@@ -40,7 +47,7 @@ def verify_topics(
             copy = copies.get(name)
             for partition in range(topic.partitions):
                 try:
-                    verdict = _verify(ours, theirs, topic, copy, partition, needs_order=needs_order)
+                    verdict = _verify(ours, theirs, topic, copy, partition, outrun, needs_order=needs_order)
                 except PartitionError as error:
                     verdict = Verdict(False, f"{name}-{partition}: NOT COMPARED, {error.reason}")
                 if copy is not None and partition == 0:
@@ -49,7 +56,7 @@ def verify_topics(
 
 
 def _verify(
-    ours: PlainConsumer, theirs: PlainConsumer, topic: Topic, copy: Topic | None, index: int, *, needs_order: bool
+    ours: PlainConsumer, theirs: PlainConsumer, topic: Topic, copy: Topic | None, index: int, outrun: Mapping[TopicPartition, range], *, needs_order: bool
 ) -> Verdict:
     partition = TopicPartition(topic.name, index)
     offsets, hidden = ours.offsets(partition)
@@ -58,7 +65,9 @@ def _verify(
     read_source = partial(ours.records, partition, offsets, is_compacted=topic.is_compacted)
     read_target = partial(theirs.records, partition, copied, is_compacted=copy is not None and copy.is_compacted)
     if topic.is_compacted:
-        result = compare_keys(read_source, read_target)
+        # Retention removes keys as well, and each cluster at its own time.
+        has_expired = offsets.start > 0 and "delete" in topic.all_settings["cleanup.policy"]
+        result = compare_keys(read_source, read_target, range(0) if has_expired else outrun.get(partition, range(0)))
     else:
         result = compare_logs(read_source, read_target, has_deleted=offsets.start > 0)
     faults = [] if exists else ["the target does not have this partition"]
@@ -84,6 +93,11 @@ def _verify(
 def _faults(result: Comparison, *, needs_order: bool) -> Iterator[str]:
     if result.missing:
         yield f"the target lacks {result.missing_count}, at the source's offsets {result.describe_missing()}"
+    if result.undeleted:
+        yield (
+            f"the target keeps {len(result.undeleted)} keys that the source has deleted, at its own offsets"
+            f" {result.describe_undeleted()}: their tombstones expired before they were copied, so delete them there"
+        )
     if result.duplicates:
         yield f"the target has {result.duplicates} duplicates"
     if result.is_reordered and needs_order:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.errors import MoveError
 from corral.move.inventory import PROGRESS_TOPIC, describe_absent, read_cluster, read_topics
-from corral.move.state import STATE_PARTITION, decode_state, history, patterns_in, topics_of_move
+from corral.move.state import STATE_PARTITION, decode_state, history, outrun_copies, patterns_in, topics_of_move
 from corral.move.verify.consuming import PlainConsumer
 
 if TYPE_CHECKING:
@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 class Scope(NamedTuple):
     topics: dict[str, Topic]
     warnings: list[str]
+    outrun: dict[TopicPartition, range]
+    """Where a key that only the target has is a fault; see :func:`outrun_copies`."""
 
 
 def read_scope(source: ClientProperties, target: ClientProperties, move: str, patterns: Sequence[str] | None) -> Scope:
@@ -41,7 +43,7 @@ def read_scope(source: ClientProperties, target: ClientProperties, move: str, pa
         if others := sorted(topics.keys() - given.keys()):
             warnings.append(f"not part of this move, and not compared: {', '.join(others)}")
         topics = given
-    return Scope(topics, [*history(state, move, topics), *warnings])
+    return Scope(topics, [*history(state, move, topics), *warnings], outrun_copies(state, move))
 
 
 def _read_state(target: ClientProperties) -> Entries:

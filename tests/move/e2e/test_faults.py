@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import json
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from functools import partial
 from threading import Timer
+from types import SimpleNamespace
 
 import pytest
 from confluent_kafka import Consumer, TopicPartition
@@ -192,6 +194,27 @@ def test_only_a_compacted_log_may_end_with_offsets_without_batches(brokers, monk
     for attempt in (lambda: asyncio.run(read()), lambda: fetching.find_other(source, place, 3, 5, bool), consume):
         with nullcontext() if policy == "compact" else pytest.raises(PartitionError, match="offsets 3 to 4"):
             attempt()
+
+
+def test_verify_does_not_take_a_quota_for_the_end_of_a_compacted_log(brokers, monkeypatch):
+    """As above, with a consumer that is told at each poll that it is throttled."""
+    place = partitions.TopicPartition("tail-throttled", 0)
+    brokers[0].create_topic(place.topic, cleanup_policy="compact")
+    write(brokers[0], place.topic, range(3))
+
+    def make_throttled(_, required):
+        def consume(_count, timeout_s):
+            required["throttle_cb"](SimpleNamespace(throttle_time=LIMIT_S))
+            time.sleep(timeout_s)
+            return []
+
+        return SimpleNamespace(consume=consume, assign=list, close=list)
+
+    monkeypatch.setattr(consuming, "make_consumer", make_throttled)
+    monkeypatch.setattr(consuming, "COMPACTED_STALL_S", 0)
+    monkeypatch.setattr(consuming, "STALL_S", 0.5)
+    with consuming.PlainConsumer(endpoint(brokers[0]), 0) as consumer, pytest.raises(PartitionError, match="3 to 4"):
+        list(consumer.records(place, range(3, 5), is_compacted=True))
 
 
 def test_header_names_that_are_not_utf8_pass_unchanged(brokers):

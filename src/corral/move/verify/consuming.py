@@ -31,8 +31,8 @@ _MAX_TIMESTAMP: Final = -3
 """In ListOffsets: the record with the largest timestamp (KIP-734)."""
 STALL_S: Final = 120.0
 """A partition that gives nothing for this long although it has more offsets cannot be compared."""
-COMPACTED_STALL_S: Final = 10.0
-"""The same for a compacted partition, whose last offsets may have no records."""
+COMPACTED_STALL_S: Final = 5.0
+"""The last offsets of a compacted partition may have no records. That is tested after this long without a quota."""
 _HEADERS: Final = methodcaller("headers")
 """The library's method can return with an exception set. A direct call in a hot loop would raise that later."""
 _SETTINGS: Final = {
@@ -73,10 +73,12 @@ class PlainConsumer:
         """``wait_s`` is how long to wait for open transactions."""
 
         def connect(isolation: str) -> Consumer:
-            return make_consumer(endpoint, required=_SETTINGS | {"isolation.level": isolation})
+            own = {"isolation.level": isolation, "throttle_cb": self._on_throttle}
+            return make_consumer(endpoint, required=_SETTINGS | own)
 
         self._endpoint = endpoint
         self._wait_s = wait_s
+        self._throttled_until_s = 0.0
         self._committed = connect("read_committed")
         self._uncommitted = connect("read_uncommitted")
 
@@ -86,6 +88,9 @@ class PlainConsumer:
     def __exit__(self, *_: object) -> None:
         self._committed.close()
         self._uncommitted.close()
+
+    def _on_throttle(self, event: Any) -> None:
+        self._throttled_until_s = max(self._throttled_until_s, time.monotonic() + event.throttle_time)
 
     def offsets(self, partition: TopicPartition) -> tuple[range, range]:
         """The offsets that can be read now, and those that an open transaction still hides after the wait."""
@@ -128,6 +133,7 @@ class PlainConsumer:
             return
         self._committed.assign([confluent_kafka.TopicPartition(*partition, position)])
         moved_s = time.monotonic()
+        suspected_s: float | None = None
         while position < stop:
             before = position
             for message in self._committed.consume(_POLL_RECORDS, _POLL_S):
@@ -144,11 +150,15 @@ class PlainConsumer:
                     raise PartitionError(
                         partition, f"cannot read from {self._endpoint.bootstrap_servers}: {error.str()}"
                     )
+            now_s = time.monotonic()
             if position > before:
-                moved_s = time.monotonic()
-            elif time.monotonic() - moved_s > (COMPACTED_STALL_S if is_compacted else STALL_S):
-                if is_compacted and not self._has_record(partition, range(position, stop)):
+                moved_s, suspected_s = now_s, None
+            elif is_compacted and now_s - max(suspected_s or moved_s, self._throttled_until_s) > COMPACTED_STALL_S:
+                # Twice, because a broker that was away has only just had the chance to send something.
+                if not self._has_record(partition, range(position, stop)) and suspected_s is not None:
                     return
+                suspected_s = time.monotonic()
+            if position == before and now_s - moved_s > STALL_S:
                 raise PartitionError(
                     partition, f"{self._endpoint.bootstrap_servers} does not send offsets {position} to {stop - 1}"
                 )

@@ -91,8 +91,8 @@ async def find_contradictions(
 ) -> dict[TopicPartition, str]:
     """Why a log cannot be the one that its checkpoint was written for. Raises ClientError, MoveError.
 
-    A log can lose its end and keep its id: after an unclean election, or with a disk from a snapshot. Then other records
-    get the same offsets. ``limit_s`` is for reading the last copied records, which may be in a slow remote log.
+    A log can lose its end and keep its id: after an unclean election, or with a disk from a snapshot. Then other
+    records get the same offsets. ``limit_s`` is for reading the last copied records, which may be in a slow remote log.
     """
     if not maps:
         return {}
@@ -100,7 +100,9 @@ async def find_contradictions(
     reasons = {}
     readable = dict(maps)
     for client in (source, target):
-        counts = {topic.name: len(topic.partitions) for topic in (await client.metadata(each.topic for each in maps)).topics}
+        counts = {
+            topic.name: len(topic.partitions) for topic in (await client.metadata(each.topic for each in maps)).topics
+        }
         for topic, index in maps:
             if 0 < counts.get(topic, 0) <= index:
                 reasons[TopicPartition(topic, index)] = f"{client.address} has no partition {index}"

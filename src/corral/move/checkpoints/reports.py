@@ -39,5 +39,6 @@ async def write_losses(target: MoveClient, move: str, losses: Iterable[Loss]) ->
 async def write_outrun(target: MoveClient, move: str, copies: Mapping[TopicPartition, range]) -> None:
     """Store the copies whose tombstones compaction may have removed, before a checkpoint passes over its gaps."""
     await write_state(
-        target, {(COMPACTED, move, topic, str(index)): [span.start, span.stop] for (topic, index), span in copies.items()}
+        target,
+        {(COMPACTED, move, topic, str(index)): [span.start, span.stop] for (topic, index), span in copies.items()},
     )

@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.admin.identity import fetch_identities
 from corral.kafka.client.client import TIMEOUT_S
 from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.partitions import EARLIEST, TopicPartition
@@ -200,8 +201,13 @@ class Copier:
         maps = {partition: done[partition] for partition in wanted if partition in done}
         async with MoveClient(self._context.source) as source:
             reasons = await find_contradictions(source, target, self._context.name, maps)
+            now = await fetch_identities(source, (topic for topic, _ in reasons)) if reasons else {}
         for partition, reason in reasons.items():
-            self.failed[partition] = MoveError(describe_conflict(partition.topic, reason))
+            bound = self._context.identities.get(partition.topic)
+            if bound is not None and (conflict := bound.conflict(now.get(partition.topic), source.address)):
+                self.failed[partition] = PartitionError(partition, conflict)
+            else:
+                self.failed[partition] = MoveError(describe_conflict(partition.topic, reason))
             log.error("%s", self.failed[partition])
         return {partition: first for partition, first in wanted.items() if partition not in reasons}
 

@@ -56,7 +56,14 @@ def verify_topics(
 
 
 def _verify(
-    ours: PlainConsumer, theirs: PlainConsumer, topic: Topic, copy: Topic | None, index: int, outrun: Mapping[TopicPartition, range], *, needs_order: bool
+    ours: PlainConsumer,
+    theirs: PlainConsumer,
+    topic: Topic,
+    copy: Topic | None,
+    index: int,
+    outrun: Mapping[TopicPartition, range],
+    *,
+    needs_order: bool,
 ) -> Verdict:
     partition = TopicPartition(topic.name, index)
     offsets, hidden = ours.offsets(partition)

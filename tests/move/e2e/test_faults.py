@@ -542,3 +542,14 @@ def test_verify_finds_a_key_whose_tombstone_expired_before_it_was_copied(brokers
         delete_key(target)
         write(target, name, ["own"])
         assert "1 more only at the target" in move(brokers, name, "verify")
+
+
+def test_another_order_is_a_fault_after_a_move_from_a_third_cluster(brokers):
+    source = brokers[1]
+    brokers[0].create_topic("order")
+    move(brokers, "order", "run", "--once")
+    with Broker(log_retention_ms=-1) as target:
+        target.create_topic("order")
+        write(source, "order", [1, 2])
+        write(target, "order", [2, 1])
+        assert "the target has them in another order" in move((source, target), "order", "verify", status=1)

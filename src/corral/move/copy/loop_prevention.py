@@ -9,18 +9,16 @@ A copy is left out only while the topic that it came from exists. One that was c
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from corral.kafka.admin.identity import Identity, fetch_identities
 from corral.kafka.client.errors import UnavailableError
 from corral.kafka.records.batch import NO_PRODUCER
 from corral.move.checkpoints.topic import read_state, write_state
-from corral.move.state import Binding, binding_of
+from corral.move.state import PRODUCER, Binding, binding_of
 
 if TYPE_CHECKING:
     from corral.move.client import MoveClient
-
-_PRODUCER: Final = "producer"
 
 
 class LoopPrevention:
@@ -61,19 +59,19 @@ class LoopPrevention:
             state, self._position = await read_state(self._source, self._position)
             self._state |= state
             for key, value in state.items():
-                if key[0] == _PRODUCER and value["from"] == self._target_id:
+                if key[0] == PRODUCER and value["from"] == self._target_id:
                     self._moves[int(key[1])] = value["move"]
             self._known |= producers
 
 
 async def record_producer(target: MoveClient, producer: int, source_id: str | None, move: str) -> None:
     """Say that a producer copies. Raises ClientError, MoveError."""
-    await write_state(target, {(_PRODUCER, str(producer)): {"from": source_id, "move": move}})
+    await write_state(target, {(PRODUCER, str(producer)): {"from": source_id, "move": move}})
 
 
 async def record_copies(target: MoveClient, source_id: str | None, move: str) -> None:
     """Say that a move copies records with their offsets, which belong to no producer. Raises ClientError, MoveError."""
-    await write_state(target, {(_PRODUCER, str(NO_PRODUCER), move): {"from": source_id, "move": move}})
+    await write_state(target, {(PRODUCER, str(NO_PRODUCER), move): {"from": source_id, "move": move}})
 
 
 async def moves_from(client: MoveClient, other_id: str | None, *, keeping_offsets: bool = False) -> set[str]:
@@ -82,5 +80,5 @@ async def moves_from(client: MoveClient, other_id: str | None, *, keeping_offset
     Raises ClientError, MoveError.
     """
     state, _ = await read_state(client)
-    prefix = (_PRODUCER, str(NO_PRODUCER)) if keeping_offsets else (_PRODUCER,)
+    prefix = (PRODUCER, str(NO_PRODUCER)) if keeping_offsets else (PRODUCER,)
     return {value["move"] for key, value in state.items() if key[: len(prefix)] == prefix and value["from"] == other_id}

@@ -81,7 +81,7 @@ def compare_logs(source: Read, target: Read, *, has_deleted: bool) -> Comparison
                 break
             pass_over(copy)
         else:
-            return _find_missing(source, target)
+            return _find_missing(source, target, has_deleted=has_deleted)
         first_digest = first_digest if result.records else record.digest
         result.records += 1
     for copy in copies:
@@ -92,7 +92,7 @@ def compare_logs(source: Read, target: Read, *, has_deleted: bool) -> Comparison
     return result
 
 
-def _find_missing(source: Read, target: Read) -> Comparison:
+def _find_missing(source: Read, target: Read, *, has_deleted: bool) -> Comparison:
     """Compare without regard to order. Memory grows with the records that have no partner yet."""
     result = Comparison()
     waiting: defaultdict[int, deque[int]] = defaultdict(deque)
@@ -121,6 +121,12 @@ def _find_missing(source: Read, target: Read) -> Comparison:
     result.add_missing(offset for span in behind_end.missing for offset in span)
     result.extra = unmatched.total()
     result.is_reordered = not result.missing
+    if result.is_reordered and unmatched:
+        for index, record in enumerate(source()):
+            count = unmatched.pop(record.digest, 0)
+            # As in one pass: the source may have deleted records that equal its first one.
+            result.duplicates += 0 if has_deleted and index == 0 else count
+        result.extra -= result.duplicates
     return result
 
 

@@ -7,10 +7,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.errors import PartitionError
-from corral.move.inventory import PROGRESS_TOPIC, read_cluster, read_topics
+from corral.move.inventory import read_topics
 from corral.move.topic_settings import losses
 from corral.move.verify.comparing import compare_keys, compare_logs
 from corral.move.verify.consuming import PlainConsumer
+from corral.move.verify.scope import is_bidirectional
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -40,8 +41,8 @@ def verify_topics(
     ``outrun`` has offsets of the target at which a key that the source lacks counts as a fault.
     """
     copies = read_topics(target, topics)
-    # A cluster with this topic is the target of a move, too. Then each cluster has its own order of the records.
-    needs_order = PROGRESS_TOPIC not in read_cluster(source).topics
+    # Then each cluster has its own order of the records.
+    needs_order = not is_bidirectional(source, target)
     with PlainConsumer(source, wait_s) as ours, PlainConsumer(target, wait_s) as theirs:
         for name, topic in topics.items():
             copy = copies.get(name)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.errors import MoveError
 from corral.move.inventory import PROGRESS_TOPIC, describe_absent, read_cluster, read_topics
-from corral.move.state import STATE_PARTITION, decode_state, history, outrun_copies, patterns_in, topics_of_move
+from corral.move.state import PRODUCER, STATE_PARTITION, decode_state, history, outrun_copies, patterns_in, topics_of_move
 from corral.move.verify.consuming import PlainConsumer
 
 if TYPE_CHECKING:
@@ -46,11 +46,24 @@ def read_scope(source: ClientProperties, target: ClientProperties, move: str, pa
     return Scope(topics, [*history(state, move, topics), *warnings], outrun_copies(state, move))
 
 
-def _read_state(target: ClientProperties) -> Entries:
-    if PROGRESS_TOPIC not in read_cluster(target).topics:
+def is_bidirectional(source: ClientProperties, target: ClientProperties) -> bool:
+    """Whether a move has copied from the target to the source. Raises ClientError."""
+    from confluent_kafka import KafkaException
+
+    try:
+        state = _read_state(source)
+    except (MoveError, KafkaException):
+        # Without the state, the comparison is stricter.
+        return False
+    target_id = read_cluster(target).cluster_id
+    return any(key[0] == PRODUCER and value["from"] == target_id for key, value in state.items())
+
+
+def _read_state(cluster: ClientProperties) -> Entries:
+    if PROGRESS_TOPIC not in read_cluster(cluster).topics:
         return {}
     partition = TopicPartition(PROGRESS_TOPIC, STATE_PARTITION)
-    with PlainConsumer(target, wait_s=0) as consumer:
+    with PlainConsumer(cluster, wait_s=0) as consumer:
         offsets, _ = consumer.offsets(partition)
         records = [(each.key(), each.value()) for each in consumer.messages(partition, offsets, is_compacted=True)]
-    return decode_state(records, target.bootstrap_servers)
+    return decode_state(records, cluster.bootstrap_servers)

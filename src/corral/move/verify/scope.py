@@ -7,7 +7,15 @@ from typing import TYPE_CHECKING, NamedTuple
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.errors import MoveError
 from corral.move.inventory import PROGRESS_TOPIC, describe_absent, read_cluster, read_topics
-from corral.move.state import PRODUCER, STATE_PARTITION, decode_state, history, outrun_copies, patterns_in, topics_of_move
+from corral.move.state import (
+    PRODUCER,
+    STATE_PARTITION,
+    decode_state,
+    history,
+    outrun_copies,
+    patterns_in,
+    topics_of_move,
+)
 from corral.move.verify.consuming import PlainConsumer
 
 if TYPE_CHECKING:

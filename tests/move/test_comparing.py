@@ -37,7 +37,7 @@ def table(text):
         ("abc", "abbc", "", 0, 1, False),
         ("abc", "abcabc", "", 0, 3, False),
         ("abc", "acb", "", 0, 0, True),
-        ("abc", "acbXc", "", 1, 1, True),
+        ("abc", "cbaXa", "", 1, 1, True),
     ],
 )
 def test_logs(source, target, missing, extra, duplicates, is_reordered):

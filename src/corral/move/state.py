@@ -147,6 +147,15 @@ def suspended_rules(state: Entries, move: str) -> dict[str, dict[str, str | None
     return {topic: rules for (topic,), rules in state_of(state, TIME_RULES, move).items()}
 
 
+def all_suspended_rules(state: Entries) -> dict[str, set[str]]:
+    """The settings of each topic that some move has suspended."""
+    suspended: dict[str, set[str]] = {}
+    for key, rules in state.items():
+        if key[0] == TIME_RULES and rules:
+            suspended.setdefault(key[2], set()).update(rules)
+    return suspended
+
+
 def history(state: Entries, move: str, topics: Container[str]) -> list[str]:
     """Warnings about what earlier runs have lost or left unfinished."""
     warnings = [str(loss) for loss in losses_in(state, move) if loss.partition.topic in topics]

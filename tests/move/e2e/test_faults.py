@@ -24,6 +24,7 @@ from corral.move import client, group_offsets, status
 from corral.move.checkpoints.topic import slot_of, write_state
 from corral.move.client import with_client
 from corral.move.copy import fetching, reading, same_offsets
+from corral.move.copy.time_rules import TimeRules
 from corral.move.errors import PartitionError
 from corral.move.group_offsets import Group, commit
 from corral.move.inventory import change_settings
@@ -553,3 +554,18 @@ def test_another_order_is_a_fault_after_a_move_from_a_third_cluster(brokers):
         write(source, "order", [1, 2])
         write(target, "order", [2, 1])
         assert "the target has them in another order" in move((source, target), "order", "verify", status=1)
+
+
+def test_a_suspended_time_rule_does_not_travel_back(brokers, monkeypatch):
+    source, target = brokers
+    source.create_topic("ruled", message_timestamp_type="LogAppendTime")
+    move(brokers, "ruled", "run", "--once")
+    move((target, source), "ruled", "run", "--once")
+    with monkeypatch.context() as patch:
+        # As while the run follows.
+        patch.setattr(TimeRules, "restore", lambda *_: asyncio.sleep(0))
+        move(brokers, "ruled", "run", "--once")
+    wait_until(lambda: settings_of(target, "ruled")["message.timestamp.type"] == "CreateTime")
+    move((target, source), "ruled", "run", "--once")
+    move(brokers, "ruled", "run", "--once")
+    wait_until(lambda: {settings_of(each, "ruled")["message.timestamp.type"] for each in brokers} == {"LogAppendTime"})

@@ -56,6 +56,16 @@ def test_records_that_are_deleted_during_a_backup_are_named(brokers, tmp_path):
     assert values(target, "short") == [str(number) for number in range(10, 100)]
 
 
+def test_a_file_that_has_lost_its_content_is_saved_again(brokers, tmp_path):
+    source = brokers[0]
+    source.create_topic("torn")
+    fill(source, "torn", range(10))
+    command("backup", tmp_path, "-b", source.address, "--topic", "torn")
+    (tmp_path / "complete.json").unlink()
+    next(tmp_path.rglob("*.zst")).write_bytes(b"")
+    assert "Saved 10 records" in command("backup", tmp_path, "-b", source.address)
+
+
 def test_a_backup_does_not_continue_with_another_log(brokers, tmp_path):
     source, target = brokers
     for broker in brokers:

@@ -114,6 +114,10 @@ class Archive:
             return []
         return [stored.name for stored in self._store.objects("")]
 
+    def empty_names(self) -> set[str]:
+        """The names of the objects without a byte."""
+        return {stored.name for stored in self._store.objects("") if not stored.size}
+
     def put(self, name: str, data: bytes) -> None:
         """Write an object durably."""
         with _owner_only():

@@ -129,7 +129,9 @@ class PartitionSaver:
             self._end = end
 
     def _put(self, name: str, batches: bytes) -> None:
-        self._archive.put(name, bytes(cramjam.zstd.compress(batches, _ZSTD_LEVEL)) if batches else b"")
+        # Also without batches, so that a file which has lost its content is not taken for offsets without records.
+        has_frame = name.endswith(BATCHES)
+        self._archive.put(name, bytes(cramjam.zstd.compress(batches, _ZSTD_LEVEL)) if has_frame else b"")
 
 
 def load_batches(archive: Archive, stored: RecordObject) -> bytes:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from corral.kafka.admin.identity import fetch_identities
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.client import with_client
-from corral.ops.backup.archive import COMPLETE, PLAN, ZNODES, BackupError, RecordingArchive, record_objects
+from corral.ops.backup.archive import COMPLETE, DELETED, PLAN, ZNODES, BackupError, RecordingArchive, record_objects
 from corral.ops.backup.plan import Plan, make_plan
 from corral.ops.backup.records import PartitionSaver, inspect_topic
 from corral.ops.backup.znodes import SavedZnodes, save_znodes
@@ -98,6 +98,12 @@ class Backup:
     def save_records(self, advance: Callable[[int], None]) -> None:
         """Save the records that no object has yet."""
         saved = record_objects(self._archive.names())
+        empty = self._archive.empty_names()
+        for objects in saved.values():
+            # A crash can leave a file without its content. The partition continues from there.
+            torn = [index for index, stored in enumerate(objects) if stored.name in empty and stored.suffix != DELETED]
+            while torn and len(objects) > torn[0]:
+                self._archive.delete(objects.pop().name)
 
         async def save(source: ClientProperties) -> None:
             for topic in self.plan.topics:

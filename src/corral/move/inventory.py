@@ -41,6 +41,7 @@ _INTERNAL: Final = frozenset(
 OPEN_WAIT_S: Final = 15.0
 """How long commands wait for open transactions by default."""
 _POLL_S: Final = 0.1
+_PROBE: Final = "corral-probe"
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +76,23 @@ def describe_absent(endpoint: ClientProperties, patterns: Iterable[str], topics:
         f"{endpoint.bootstrap_servers} has no topic {name} that can be moved, or this user lacks the ACL Describe"
         for name in sorted(set(patterns))
         if not is_glob(name) and name not in topics
+    ]
+
+
+def describe_unseen(endpoint: ClientProperties, patterns: Iterable[str]) -> list[str]:
+    """A message for each pattern that may match topics which the brokers hide from this user. Raises ClientError.
+
+    Asked for a name that no topic has, a broker says whether the user could describe it.
+    """
+    probes = {pattern: pattern.replace("*", _PROBE) for pattern in sorted(patterns) if "*" in pattern}
+    probes = {pattern: name for pattern, name in probes.items() if not is_glob(name)}
+    topics = with_client(endpoint, lambda client: client.metadata(probes.values())).topics if probes else ()
+    refused = {topic.name for topic in topics if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED}
+    return [
+        f"{endpoint.bootstrap_servers} may have more topics than it shows for {pattern}: this user lacks the ACL"
+        " Describe for some such names"
+        for pattern, name in probes.items()
+        if name in refused
     ]
 
 

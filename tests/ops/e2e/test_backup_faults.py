@@ -11,7 +11,7 @@ from kazoo.security import make_acl, make_digest_acl
 
 from corral.kafka.client.properties import ClientProperties
 from corral.kafka.records.batch import Record, build_batch
-from corral.move.inventory import change_settings
+from corral.move.inventory import change_settings, describe_unseen
 from corral.ops.backup import records, sequences
 from corral.ops.backup.archive import PLAIN_BATCHES, Archive, RecordObject
 from corral.ops.backup.saving import Backup
@@ -245,3 +245,11 @@ def test_sequential_znodes_go_on_after_the_restored_ones(tmp_path, monkeypatch):
             command(*restore)
         assert new.tree() == old.tree()
         assert "job-0000000005" in command("shell", "--server", new.address, "create", "-s", "/queue/job-")
+
+
+def test_topics_that_the_user_may_not_see_are_not_taken_for_none(brokers, tmp_path):
+    with Broker(authorizer_class_name="kafka.security.authorizer.AclAuthorizer") as closed:
+        assert "lacks the ACL Describe" in command("backup", tmp_path, "-b", closed.address, status=1)
+        endpoint = ClientProperties(bootstrap_servers=closed.address)
+        assert len(describe_unseen(endpoint, ["orders*", "orders", "[ab]*"])) == 1
+    assert not describe_unseen(ClientProperties(bootstrap_servers=brokers[0].address), ["*"])

@@ -87,6 +87,8 @@ def backup(
     with report_errors(*_ERRORS), explain_errors(cluster):
         job = Backup(destination, _endpoint(cluster) if has_topics else None, service, topics, wait)
         plan = job.plan
+        for warning in job.warnings:
+            click.echo(f"Warning: {warning}", err=True)
         if job.znode_count is not None:
             click.echo(f"Read {job.znode_count} znodes.")
         if job.is_continued:

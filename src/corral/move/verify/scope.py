@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.errors import MoveError
-from corral.move.inventory import PROGRESS_TOPIC, describe_absent, read_cluster, read_topics
+from corral.move.inventory import PROGRESS_TOPIC, describe_absent, describe_unseen, read_cluster, read_topics
 from corral.move.state import (
     PRODUCER,
     STATE_PARTITION,
@@ -45,6 +45,7 @@ def read_scope(source: ClientProperties, target: ClientProperties, move: str, pa
         # The comparison does not depend on the state. Without it, more is compared.
         state = {}
         warnings.append(f"the topics and the losses of earlier runs are not known: {error}")
+    warnings += describe_unseen(source, patterns or patterns_in(state, move) or ["*"])
     if patterns is None:
         warnings += [f"not compared: {line}" for line in describe_absent(source, patterns_in(state, move), topics)]
         given = {name: topics[name] for name in topics_of_move(state, move, list(topics))}

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from corral.kafka.admin.identity import fetch_identities
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.client import with_client
+from corral.move.inventory import describe_unseen
 from corral.ops.backup.archive import COMPLETE, DELETED, PLAN, ZNODES, BackupError, RecordingArchive, record_objects
 from corral.ops.backup.plan import Plan, make_plan
 from corral.ops.backup.records import PartitionSaver, inspect_topic
@@ -60,11 +61,14 @@ class Backup:
         """How many znodes this attempt has read."""
         if service is not None and ZNODES not in present:
             znodes, self.znode_count = save_znodes(service)
+        self.warnings = describe_unseen(source, topics or ["*"]) if source and not self.is_continued else []
         if not self.is_continued:
             made, has_znodes = datetime.now(UTC).isoformat(timespec="seconds"), service is not None
             self.plan = (
                 make_plan(source, topics, made, wait_s, has_znodes=has_znodes) if source else Plan(made, has_znodes)
             )
+            if self.warnings and not self.plan.topics:
+                raise BackupError(f"there is no topic to save. {self.warnings[0]}")
         # A plan of an older format is written again, because the further objects have the new format.
         archive.put(PLAN, self.plan.encode())
         if znodes is not None:

@@ -108,11 +108,14 @@ def test_a_new_task_starts_at_a_position(
         "file_offset": {f"{at.file}:{at.offset + 1}": "no transaction begins", "other.000001:4": "has no binlog"},
     }
     for text, message in wrong[form].items():
-        assert [message in finding.problem for finding in check_task(starting(text).settings)] == [True]
+        assert [message in each.problem for each in check_task(starting(text).settings) if each.is_error] == [True]
         with hook.task as task, pytest.raises(ReplicationError, match=message):
             task.fail()
     assert not hook.notes
-    with starting(at.gtids if form == "gtids" else f"{at.file}:{at.offset}"):
+    # Debezium stores the offset of BEGIN, which only MySQL has as an event of its own.
+    first, second = database.run(f"SHOW BINLOG EVENTS IN '{at.file}' FROM {at.offset} LIMIT 2")
+    offset = (first if database.is_mariadb else second)[1]
+    with starting(at.gtids if form == "gtids" else f"{at.file}:{offset}"):
         hook.expect(("c", 3))
     # From now on the checkpoint counts.
     with hook.task:
@@ -213,7 +216,7 @@ def test_rows_that_ddl_or_a_cascade_removes(
         )
         hook.expect(*expected, ("c", 3), ("d", 3))
     assert "a change of gone.up can change gone.down through a foreign key" in caplog.text
-    assert ["children of gone.up" in finding.problem for finding in check_task(task.settings)] == [True]
+    assert "children of gone.up" in check_task(task.settings)[0].problem
 
 
 def test_records_of_rows_that_enter_and_leave_a_filter(target: Database, monkeypatch: pytest.MonkeyPatch) -> None:

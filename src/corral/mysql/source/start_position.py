@@ -40,10 +40,10 @@ def read_position(text: str) -> Position:
 def resolve_position(source: Source, position: Position) -> Position:
     """Check what :func:`read_position` has returned, and find the GTIDs of an offset. Raises ReplicationError."""
     if position.file and not (position.gtids and position.has_gtids):
-        gtids = _gtids_before(source, position.file, position.offset)
+        offset, gtids = _find_beginning(source, position.file, position.offset)
         if gtids is None:
-            return Position.without_gtids(position.file, position.offset, position.server or source.server.identity)
-        position = replace(position, gtids=gtids)
+            return Position.without_gtids(position.file, offset, position.server or source.server.identity)
+        position = replace(position, offset=offset, gtids=gtids)
     if not source.has_gtids:
         raise ReplicationError(f"the source has no GTIDs: give FILE:OFFSET in place of {position.gtids!r}")
     try:
@@ -58,18 +58,25 @@ def resolve_position(source: Source, position: Position) -> Position:
     return replace(position, gtids=str(parsed), server=source.server.identity, file_created=0)
 
 
-def _gtids_before(source: Source, file: str, offset: int) -> str | None:
-    """None if the log must be read by its offsets from there."""
+def _find_beginning(source: Source, file: str, offset: int) -> tuple[int, str | None]:
+    """The offset of the transaction there, and the GTIDs before it; None if the log must be read by its offsets."""
     size = source.log_files().get(file)
     if size is None:
         raise ReplicationError(f"the source has no binlog {file}: SHOW BINARY LOGS lists those that it has")
     gtids, at, is_boundary = GtidSet(), 4, offset == size
     following = b""
     """The first event of the next transaction, if it was seen."""
+    last_beginning = 0, 0
+    """Where the last event that begins a transaction starts and ends."""
     # The file's second event has the GTIDs of the files before, so the first page is always read.
     while at <= max(offset, 4) and at < size:
         events = source.query(f"SHOW BINLOG EVENTS IN '{escape_string(file)}' FROM {at} LIMIT {_PAGE}")
-        for _, start, kind, _, _, info in events:
+        for _, start, kind, _, end, info in events:
+            if int(start) == offset == last_beginning[1] and kind == b"Query":
+                # Debezium stores the offset of BEGIN.
+                return _find_beginning(source, file, last_beginning[0])
+            if kind in _BEGINNINGS:
+                last_beginning = int(start), int(end)
             is_boundary |= int(start) == offset and kind in _BETWEEN_TRANSACTIONS
             if int(start) >= offset and kind in _BEGINNINGS:
                 following = following or kind
@@ -81,7 +88,7 @@ def _gtids_before(source: Source, file: str, offset: int) -> str | None:
     if not is_boundary:
         raise ReplicationError(f"no transaction begins at {file}:{offset}: give the offset of a Gtid event")
     if source.server.is_mariadb:
-        return str(source.query(f"SELECT BINLOG_GTID_POS({text_literal(file)}, {offset})")[0][0].decode())
+        return offset, str(source.query(f"SELECT BINLOG_GTID_POS({text_literal(file)}, {offset})")[0][0].decode())
     # A reader by GTIDs would miss the transactions from before gtid_mode=ON.
     is_covered = following != b"Anonymous_Gtid" if following else bool(str(gtids))
-    return str(gtids) if source.has_gtids and is_covered else None
+    return offset, str(gtids) if source.has_gtids and is_covered else None

@@ -9,7 +9,9 @@ from decimal import Decimal
 import pytest
 
 from corral.mysql.binlog.events import Change, Header, Rows, Transaction
+from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.binlog.tables import Column, Kind, Table
+from corral.mysql.errors import ReplicationError
 from corral.mysql.pipeline.record_rows import ImageReader
 from corral.mysql.schema.selection import TableName
 from corral.mysql.sinks.change_records import RecordEncoder
@@ -42,6 +44,9 @@ def test_a_changed_key_and_unusual_values() -> None:
     record = json.loads(created[1])
     assert record["after"] == {"id": 2, "f": 0.1, "required": 0, "optional": None, "v": [0.1, 3.4028235e38]}
     assert (record["source"]["ts_ns"], record["ts_us"] // 1000) == (5 * 10**9, record["ts_ms"])
+    event.rows[0] = (1, *values), (2, ABSENT, *values[1:])
+    with pytest.raises(ReplicationError, match="whose key has changed"):
+        encoder.records(event, Transaction("0-1-3", "f"))
 
 
 def test_images_in_debeziums_other_forms_are_read_by_their_schemas() -> None:

@@ -119,7 +119,12 @@ class RecordEncoder:
             if old == new:
                 records.append((new, f'{{"before":{before},"after":{after}{rest}"u"}}'.encode(), None))
                 continue
-            # For consumers that go by the key these are two rows.
+            # For consumers that go by the key these are two rows, so the new one needs all its values.
+            if not event.has_all_columns and ABSENT in new_row:
+                raise ReplicationError(
+                    f"the log lacks values of a row of {self.table.schema}.{self.table.name} whose key has changed: set"
+                    " binlog_row_image=FULL in the session that wrote it, `task skip`, and take a new snapshot"
+                )
             records += [
                 (old, f'{{"before":{before},"after":null{rest}"d"}}'.encode(), [("__debezium.newkey", new)]),
                 (old, None, [("__debezium.newkey", new)]),

@@ -26,6 +26,10 @@ def take(request: dict) -> None:
         if last is not None and request["number"] <= last:
             return
         for change in request["changes"]:
+            if change["op"] == "t":  # All rows of the table are gone.
+                places = "SELECT id FROM places WHERE instr(place, ?) = 1"
+                index.execute(f"DELETE FROM pages WHERE rowid IN ({places})", (f"{change['table']} {{",))
+                continue
             place = f"{change['table']} {json.dumps(change['key'])}"
             index.execute("INSERT OR IGNORE INTO places (place) VALUES (?)", (place,))
             (number,) = index.execute("SELECT id FROM places WHERE place = ?", (place,)).fetchone()

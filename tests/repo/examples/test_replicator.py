@@ -46,3 +46,7 @@ def test_the_index_has_each_change_once(tmp_path: Path) -> None:
         assert ask("?q=anne"), "it was taken twice"
         ask(data=json.dumps(request | {"number": request["number"] + 1}).encode())
         assert ask("?q=anne") == ""
+        created = request["changes"][0] | {"after": {"name": "Anne"}}
+        changes = [created, created | {"table": "shop.staff"}, created | {"op": "t", "key": None, "after": None}]
+        ask(data=json.dumps({"number": request["number"] + 2, "changes": changes}).encode())
+        assert ask("?q=anne") == 'shop.staff {"id": 7}: Anne\n'

@@ -252,6 +252,12 @@ def test_a_task_survives_or_names_what_operators_do_to_its_topics(source: Databa
         assert run_until_written("p.run.t", 3) == ["r", "c", "c"]
         task.settings = replace(task.settings, selection=Selection(("run",), renamed={"run.t": "u"}))
         assert run_until_written("p.run.u", 4) == ["r", "r", "r", "c"]
+        with task, pytest.raises(ReplicationError, match=r"collides with .* rename"):  # noqa: PT012
+            broker.create_topic("p.run.a_b")
+            source.run("CREATE TABLE run.`a.b` SELECT 1 AS id", "CREATE TABLE run.a_b (id INT)")
+            task.fail()
+        assert any("would share the topic" in each.problem for each in check_task(task.settings))
+        source.run("DROP TABLE run.`a.b`, run.a_b")
         admin = AdminClient({"bootstrap.servers": broker.address})
         admin.delete_topics(["p.positions"])["p.positions"].result(LIMIT_S)
         with task, pytest.raises(ReplicationError, match=r"p\.positions has lost the position"):

@@ -158,8 +158,9 @@ def check_topics(topics: Topics, tables: Iterable[TableName]) -> Iterator[Findin
     by_topic: dict[str, TableName] = {}
     for table in tables:
         topic = topic_name(topics.prefix, table)
-        if by_topic.setdefault(topic, table) != table:
-            yield Finding(True, f"{by_topic[topic]} and {table} would share the topic {topic}", "rename one of them")
+        # Brokers refuse names that differ only in dots and underscores.
+        if (other := by_topic.setdefault(topic.replace(".", "_"), table)) != table:
+            yield Finding(True, f"{other} and {table} would share the topic {topic}", "rename one of them")
     try:
         properties = client_properties(topics)
         check_tuning(properties)

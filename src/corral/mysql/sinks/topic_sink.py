@@ -376,6 +376,8 @@ class TopicSink(RecordSink):
             except ClientError as error:
                 if error.is_retriable:
                     raise
+                if error.code == ErrorCode.INVALID_TOPIC_EXCEPTION:
+                    raise ReplicationError(f"{error}: give the table another name with rename") from error
                 # The brokers may still create it for its first record.
                 log.warning("%s", error)
         self._existing.add(topic)

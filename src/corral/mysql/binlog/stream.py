@@ -70,6 +70,8 @@ class Stream:
         self.received_bytes = 0
         """All that the source has sent."""
         self._received, self._at = b"", 0
+        self._buffer = memoryview(bytearray(_RECEIVE_BYTES))
+        """``recv`` would map that much memory for each call, which takes longer than a small transaction."""
         self._arrivals = select.poll()
         self._by_gtids = start.has_gtids
         try:
@@ -211,21 +213,21 @@ class Stream:
         parts = [self._received[self._at :]]
         there = len(parts[0])
         while there < size:
-            parts.append(self._recv(size - there))
+            parts.append(self._recv())
             there += len(parts[-1])
         # With TLS a call gives 16 KiB at most. If the connection is lost, what has arrived may tell why.
         with suppress(pymysql.OperationalError):
             while there < _RECEIVE_BYTES and self._arrivals.poll(0):
-                parts.append(self._recv(0))
+                parts.append(self._recv())
                 there += len(parts[-1])
         self._received, self._at = b"".join(parts), 0
 
-    def _recv(self, missing: int) -> bytes:
+    def _recv(self) -> bytes:
         try:
-            data = socket_of(self._connection).recv(max(_RECEIVE_BYTES, min(missing, _LARGEST_PACKET)))
+            size = socket_of(self._connection).recv_into(self._buffer)
         except (OSError, ValueError) as error:
             raise pymysql.OperationalError(2013, f"the connection to the source is lost: {error}") from error
-        if not data:
+        if not size:
             raise pymysql.OperationalError(2013, "the source has closed the connection")
-        self.received_bytes += len(data)
-        return data
+        self.received_bytes += size
+        return self._buffer[:size].tobytes()

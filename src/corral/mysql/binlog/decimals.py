@@ -28,13 +28,13 @@ def decimal_reader(precision: int, scale: int) -> tuple[Callable[[bytes, int], D
     ones = (1 << 8 * size) - 1
     sign_bit = 1 << 8 * size - 1
     shift, last_factor = 8 * _BYTES[digits[-1]], 10 ** digits[-1]
-    mask, from_bytes = (1 << shift) - 1, int.from_bytes
+    mask, exponent, from_bytes = (1 << shift) - 1, Decimal(-scale), int.from_bytes
 
     def read_short(data: bytes, position: int) -> Decimal:
         value = from_bytes(data[position : position + size]) ^ sign_bit
         if value & sign_bit:
             return read(data, position)
-        return _EXACT.scaleb((value >> shift) * last_factor + (value & mask), -scale)
+        return _EXACT.scaleb((value >> shift) * last_factor + (value & mask), exponent)
 
     def read(data: bytes, position: int) -> Decimal:
         value = int.from_bytes(data[position : position + size], "big") ^ sign_bit

@@ -42,6 +42,20 @@ _INTEGER_SIZES: Final = {1: 1, 2: 2, 9: 3, 3: 4, 8: 8}
 _FORMATS: Final = {1: "b", 2: "h", 3: "i", 8: "q"}
 _PACKED: Final = {17: "timestamp", 18: "datetime", 19: "time"}
 _OLD: Final = {7: (old_timestamp, 4), 10: (date, 3), 11: (old_time, 3), 12: (old_datetime, 8), 14: (date, 3)}
+_DAMAGE: Final = (IndexError, struct.error, ValueError, zlib.error)
+_READER: Final = """
+def read(d, p, end):
+ rows = []
+ try:
+  while p < end:
+ {images}
+   rows.append({row})
+ except DAMAGE as error:
+  raise CorruptEventError(f"a row is damaged: {{error}}") from error
+ if p != end:
+  raise CorruptEventError(f"a row ends {{p - end}} bytes too late")
+ return rows
+"""
 
 
 def rows_reader(table: Table, images: Sequence[bytes], *, is_partial: bool = False) -> Reader:
@@ -70,7 +84,7 @@ class _Source:
         self._images: Sequence[int] = ()
         self._lines: list[str] = []
         self._names: dict[str, object] = {"ABSENT": ABSENT, "json_text": json_text, "unpacked": _unpacked}
-        self._names["changed_json"] = _changed_json
+        self._names |= {"changed_json": _changed_json, "DAMAGE": _DAMAGE, "CorruptEventError": CorruptEventError}
 
     def compile(self, images: Sequence[int]) -> Reader:
         """The function for images with these columns."""
@@ -79,24 +93,12 @@ class _Source:
             return lambda *_: [(ABSENT,) * len(self._columns)]
         self._images = images
         names = []
-        self._lines = ["def read(d, p, end):", " rows = []", " append = rows.append", " while p < end:"]
+        self._lines = []
         for number, present in enumerate(images):
             names.append(self._image(f"v{number}_", present))
         row = names[0] if len(names) == 1 else f"({', '.join(names)})"
-        self._lines += [f"  append({row})", " return rows, p"]
-        exec("\n".join(self._lines), self._names)
-        read: Any = self._names["read"]
-
-        def read_rows(data: bytes, start: int, end: int) -> list[Any]:
-            try:
-                rows, reached = read(data, start, end)
-            except (IndexError, struct.error, ValueError, zlib.error) as error:
-                raise CorruptEventError(f"a row is damaged: {error}") from error
-            if reached != end:
-                raise CorruptEventError(f"a row ends {reached - end} bytes too late")
-            return rows  # type: ignore[no-any-return]
-
-        return read_rows
+        exec(_READER.format(images="\n ".join(self._lines), row=row), self._names)
+        return self._names["read"]  # type: ignore[return-value]
 
     def _image(self, prefix: str, present: int) -> str:
         """Add the lines that read one image. Returns the expression for its row."""

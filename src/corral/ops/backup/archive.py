@@ -27,6 +27,7 @@ from urllib.parse import urlsplit
 
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.tiers.stores import Bucket, Folder, Store, check_location
+from corral.system.disk.filesystem import sync_path
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -121,9 +122,10 @@ class Archive:
     def put(self, name: str, data: bytes) -> None:
         """Write an object durably."""
         with _owner_only():
-            if self._folder is not None:
+            if self._folder is not None and not self._folder.is_dir():
                 try:
                     self._folder.mkdir(parents=True, exist_ok=True)
+                    sync_path(self._folder)
                 except OSError as error:
                     raise BackupError(f"cannot create {self._folder}: {error.strerror}") from None
             self._store.put(name, io.BytesIO(data))

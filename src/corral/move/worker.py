@@ -227,7 +227,7 @@ class Worker:
                 log.warning("slot %d: the lock was lost", slot)
             except TakenOverError:
                 if isinstance(self._sharing, Alone):
-                    reason = "another run of this move has taken over"
+                    reason = "another run of this move has taken over, or a transaction has timed out"
                     raise MoveError(f"{reason}; with --zookeeper several runs share the work") from None
                 log.info("slot %d: another worker has taken over", slot)
                 await asyncio.sleep(_AGAIN_S)

@@ -25,6 +25,7 @@ from corral.move.checkpoints.topic import slot_of, write_state
 from corral.move.client import with_client
 from corral.move.copy import fetching, reading, same_offsets
 from corral.move.copy.time_rules import TimeRules
+from corral.move.copy.writing import Writer
 from corral.move.errors import PartitionError
 from corral.move.group_offsets import Group, commit
 from corral.move.inventory import change_settings
@@ -569,3 +570,19 @@ def test_a_suspended_time_rule_does_not_travel_back(brokers, monkeypatch):
     move((target, source), "ruled", "run", "--once")
     move(brokers, "ruled", "run", "--once")
     wait_until(lambda: {settings_of(each, "ruled")["message.timestamp.type"] for each in brokers} == {"LogAppendTime"})
+
+
+def test_a_run_goes_on_when_its_transactional_id_has_expired(brokers, monkeypatch):
+    source, _ = brokers
+    source.create_topic("idle")
+    write(source, "idle", range(3))
+    commit_transaction = Writer.commit
+
+    async def commit_as_unknown_producer(writer):
+        monkeypatch.setattr(Writer, "commit", commit_transaction)
+        writer.producer_id += 1000
+        await writer.commit()
+
+    monkeypatch.setattr(Writer, "commit", commit_as_unknown_producer)
+    assert "3 records copied" in move(brokers, "idle", "run", "--once")
+    assert len(brokers[1].records("idle")) == 3

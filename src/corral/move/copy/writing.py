@@ -46,11 +46,8 @@ _RETRY_S: Final = 0.01
 _REQUEST_BYTES: Final = 8 << 20
 _SEQUENCE_END: Final = 1 << 31
 _ALL_REPLICAS: Final = -1
-_REPLACED: Final = {
-    ErrorCode.INVALID_PRODUCER_EPOCH,
-    ErrorCode.PRODUCER_FENCED,
-    ErrorCode.INVALID_PRODUCER_ID_MAPPING,
-}
+_REPLACED: Final = {ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.PRODUCER_FENCED}
+"""INVALID_PRODUCER_ID_MAPPING is not among them: the id of an idle slot has expired, and a new writer renews it."""
 _NOT_READY: Final = {
     ErrorCode.CONCURRENT_TRANSACTIONS,
     ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,

@@ -63,22 +63,23 @@ def verify_task(settings: TaskSettings, *, patience: float, repair: bool, yes: b
     if settings.writes_records or settings.source_topics is not None:
         raise click.ClickException(f"{settings.name} is not compared, because only two databases can be")
     different = []
-    for result in compare(settings, patience, _show_progress):
-        _show(settings.name, result)
-        count = len(result.missing) + len(result.added) + len(result.changed)
-        if repair and count:
-            if not yes:
-                click.confirm(f"Give {count} rows of the target the values of the source?", abort=True)
-            is_same = _repair(settings, patience, result, count)
-        else:
-            is_same = result.is_same
-        if not is_same:
-            different.append(str(result.name))
+    with report_errors(ReplicationError):
+        for result in compare(settings, patience, _show_progress):
+            _show(settings.name, result)
+            count = len(result.missing) + len(result.added) + len(result.changed)
+            if repair and count:
+                if not yes:
+                    click.confirm(f"Give {count} rows of the target the values of the source?", abort=True)
+                is_same = _repair(settings, patience, result, count)
+            else:
+                is_same = result.is_same
+            if not is_same:
+                different.append(str(result.name))
     return different
 
 
 def _repair(settings: TaskSettings, patience_s: float, result: TableResult, count: int) -> bool:
-    with report_errors(ReplicationError), closing(Repair(settings, patience_s)) as repair:
+    with closing(Repair(settings, patience_s)) as repair:
         done = repair.correct(result)
     click.echo(f"{settings.name}: {result.name}: {done} rows corrected")
     if done < count:

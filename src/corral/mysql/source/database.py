@@ -65,6 +65,8 @@ class Source:
         """Whether the server turns names of databases and tables into small letters."""
         self.has_gtids = self.server.is_mariadb or self.variable("gtid_mode") == "ON"
         self._foreign_keys: ForeignKeys | None = None
+        self.add_earlier_keys: Callable[[ForeignKeys], None] = lambda _: None
+        """A sink may know foreign keys that the source had at the task's position, and has lost since."""
         self._schemas: dict[TableName, TableSchema | None] = {}
 
     def _connect(self) -> Connection[Any]:
@@ -211,6 +213,7 @@ class Source:
             self._foreign_keys = ForeignKeys(
                 self.query, lambda name: show_create_table(self.query, name), self.databases(selection)
             )
+            self.add_earlier_keys(self._foreign_keys)
         return self._foreign_keys
 
     def forget_schemas(self) -> None:
@@ -239,6 +242,17 @@ class Source:
         """Whether the log has rows with this name that belong to no table, but to a sequence of MariaDB."""
         schema = self.cached_schema(name) if self.server.is_mariadb else None
         return schema is not None and schema.is_sequence
+
+    def engine(self, name: TableName) -> str | None:
+        """The storage engine of a table; None if there is none."""
+        where = "table_schema = {} AND table_name = {}".format(*map(text_literal, name))
+        rows = self.query(f"SELECT engine FROM information_schema.tables WHERE {where} AND engine IS NOT NULL")
+        return rows[0][0].decode() if rows else None
+
+    def sharing(self, selection: Selection, name: TableName) -> list[TableName]:
+        """The other tables that ``rename`` puts into the same table of the target."""
+        others = selection.sources(selection.target(name))
+        return [other for other in others if other != name and self.schema(other) is not None]
 
     def definition(self, schema: TableSchema) -> str | None:
         """The statement that creates a table; None if it is gone."""
@@ -279,8 +293,7 @@ class Source:
         A table without transactions has no consistent reads, so it stays locked until it is read.
         The values of ``expressions`` follow those of the columns, as bytes.
         """
-        where = "table_schema = {} AND table_name = {}".format(*map(text_literal, schema.name))
-        is_innodb = self.query(f"SELECT 1 FROM information_schema.tables WHERE {where} AND engine = 'InnoDB'")
+        is_innodb = self.engine(schema.name) == "InnoDB"
         connection = self._connect()
         try:
             reader = TableReader(connection, schema, self.collations, with_generated=with_generated)

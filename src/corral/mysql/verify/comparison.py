@@ -9,6 +9,7 @@ from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.tables import Kind
+from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.selection import Selection
 from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.servers import quoted
@@ -26,7 +27,9 @@ _ROWS: Final = 5000
 _SHOWN: Final = 1000
 """Differences of a table that are looked at, at most."""
 _EXACT: Final = {
-    **dict.fromkeys((Kind.STRING, Kind.GEOMETRY, Kind.VECTOR), "HEX({})"),
+    # A text that is longer than max_allowed_packet would become NULL.
+    **dict.fromkeys((Kind.STRING, Kind.JSON), "SHA2({}, 256)"),
+    **dict.fromkeys((Kind.GEOMETRY, Kind.VECTOR), "SHA2(CAST({} AS BINARY), 256)"),
     **dict.fromkeys((Kind.BITS, Kind.ENUM, Kind.SET), "CAST({} AS UNSIGNED)"),
     Kind.FLOAT: "{} + 0e0",
 }
@@ -68,7 +71,12 @@ def compare(
     """
     source, target = Source(settings.source), Source(settings.target)
     try:
-        for name in source.tables(settings.selection):
+        names = source.tables(settings.selection)
+        if not names and not any(map(settings.selection.has_whole_database, source.databases(settings.selection))):
+            raise ReplicationError(
+                f"nothing was compared: no table of the source matches {', '.join(settings.selection.include)}"
+            )
+        for name in names:
             yield _Comparison(source, target, settings, name, report).run(patience_s)
     finally:
         source.close()
@@ -93,6 +101,7 @@ class _Side:
         schema: TableSchema,
         names: Mapping[str, str],
         documents: set[str],
+        converted: set[str],
         selection: Selection | None = None,
     ) -> None:
         """One of the two tables.
@@ -102,6 +111,7 @@ class _Side:
             schema: the columns that are compared.
             names: those of columns that are called differently here, by those of the source.
             documents: the columns that are JSON here or on the other side.
+            converted: the columns that have another character set on the other side. They are compared in UTF-8.
             selection: at the source: which rows are copied.
         """
         self._server = server
@@ -111,10 +121,15 @@ class _Side:
         self._old_names = {new.lower(): old for old, new in names.items()}
         self.reader = server.reader(schema)
         self._documents = documents
+        self._converted = {each.name: str(each.charset) for each in schema.columns if each.name in converted}
+        in_utf8 = tuple(replace(each, charset="utf8mb4") if each.name in converted else each for each in schema.columns)
+        self._keys = server.reader(replace(schema, columns=in_utf8))
 
     def read(self, condition: str) -> list[tuple[Any, ...]]:
         """Rows with JSON by its value, because MariaDB keeps it as the text that was written."""
         rows = self.reader.read_where(self._where(condition))
+        if self._converted:
+            rows = list(map(self._in_utf8, rows))
         if not self._documents:
             return rows
         return [
@@ -125,18 +140,27 @@ class _Side:
             for row in rows
         ]
 
+    def _in_utf8(self, row: tuple[Any, ...]) -> tuple[Any, ...]:
+        decode = self._server.charsets.decode
+        return tuple(
+            decode(value, self._converted[name]).encode() if value is not None and name in self._converted else value
+            for name, value in self.reader.named(row).items()
+        )
+
     def _where(self, condition: str) -> str:
         return self._selection.restricted(self._schema.name, with_other_names(condition, self._names))
 
     def is_row(self, row: tuple[Any, ...]) -> str:
         """The condition that only this row fulfils."""
-        return with_other_names(self.reader.is_row(row), self._old_names)
+        return with_other_names(self._keys.is_row(row), self._old_names)
 
     def sum(self, condition: str) -> tuple[int, int]:
         """The number of rows, and a checksum that does not depend on their order."""
         columns = []
         for column in self._schema.columns:
             name = quoted(column.name)
+            if column.name in self._converted:
+                name = f"CONVERT({name} USING utf8mb4)"
             text = _EXACT.get(column.kind, "{}").format(name)
             columns.append(f"IFNULL({text}, 'NULL')")
         digest = f"CONV(LEFT(SHA2(CONCAT_WS(',', {', '.join(columns)}), 256), 16), 16, 10)"
@@ -163,6 +187,8 @@ class _Comparison:
         self._result = TableResult(name)
         self._report = report
         self._selection = settings.selection
+        self._sharing: list[_Side] = []
+        """The other tables of the source that have rows in the same table of the target."""
 
     def run(self, patience_s: float) -> TableResult:
         result = self._result
@@ -178,9 +204,19 @@ class _Comparison:
             result.problem = f"the columns are {', '.join(wanted)}; at the target {', '.join(existing)}"
             return result
         hidden = self._selection.hidden_columns(result.name, [column.name for column in first.columns])
-        shown = [index for index, column in enumerate(first.columns) if column.name not in hidden]
+        # Generated values differ with good reason if they come from hidden ones, or tell when a row was written.
+        compares_generated = not hidden and first.row_end is None
+        shown = [
+            index
+            for index, column in enumerate(first.columns)
+            if column.name not in hidden
+            and (
+                compares_generated or not column.is_generated or column.depends_on_time_zone or column.name in first.key
+            )
+        ]
         first, second = (
-            replace(schema, columns=tuple(schema.columns[index] for index in shown)) for schema in (first, second)
+            replace(schema, columns=tuple(replace(schema.columns[index], is_generated=False) for index in shown))
+            for schema in (first, second)
         )
         for ours, theirs in zip(first.columns, second.columns, strict=True):
             # Rows are compared by the numbers of their members.
@@ -189,24 +225,24 @@ class _Comparison:
                 if members != self._servers[1].members(second.name, theirs)[: len(members)]:
                     result.problem = f"the column {ours.name} has other members at the target"
                     return result
-        # Both sides must give the same columns, also if the target stores what the source generates.
-        pairs = list(zip(first.columns, second.columns, strict=True))
-        second = replace(
-            second,
-            columns=tuple(
-                replace(theirs, is_generated=ours.is_generated, depends_on_time_zone=ours.depends_on_time_zone)
-                for ours, theirs in pairs
-            ),
-        )
+        converted = [
+            pair
+            for pair in zip(first.columns, second.columns, strict=True)
+            if all(each.kind is Kind.STRING and each.charset for each in pair) and pair[0].charset != pair[1].charset
+        ]
         documents = [
             pair
             for pair in zip(first.columns, second.columns, strict=True)
             if Kind.JSON in (pair[0].kind, pair[1].kind)
         ]
-        sides = (
-            _Side(self._servers[0], first, {}, {column.name for column, _ in documents}, self._selection),
-            _Side(self._servers[1], second, names, {column.name for _, column in documents}),
+        at_source, at_target = (
+            ({pair[side].name for pair in documents}, {pair[side].name for pair in converted}) for side in (0, 1)
         )
+        own, *self._sharing = (
+            _Side(self._servers[0], replace(first, name=name), {}, *at_source, self._selection)
+            for name in (result.name, *self._servers[0].sharing(self._selection, result.name))
+        )
+        sides = (own, _Side(self._servers[1], second, names, *at_target))
         if first.key:
             self._look_again(sides, self._find(sides), patience_s)
         elif documents:
@@ -215,11 +251,23 @@ class _Comparison:
             self._compare_whole(sides, patience_s)
         return result
 
+    def _sums(self, sides: tuple[_Side, _Side], where: str) -> list[tuple[int, int]]:
+        """Those of both sides. The target's is without what other tables have put there."""
+        own, (count, total) = (side.sum(where) for side in sides)
+        others = [side.sum(where) for side in self._sharing]
+        return [own, (count - sum(each[0] for each in others), total - sum(each[1] for each in others))]
+
+    def _read(self, sides: tuple[_Side, _Side], where: str) -> list[dict[str, tuple[Any, ...]]]:
+        """The rows of both sides by their keys, as in :meth:`_sums`."""
+        own, copied = ({side.is_row(row): row for row in side.read(where)} for side in sides)
+        others = {side.is_row(row) for side in self._sharing for row in side.read(where)}
+        return [own, {key: row for key, row in copied.items() if key in own or key not in others}]
+
     def _compare_whole(self, sides: tuple[_Side, _Side], patience_s: float) -> None:
         """Compare a table without a key, of which no single row can be looked at again."""
         limit = time.monotonic() + patience_s
         while True:
-            sums = [side.sum("TRUE") for side in sides]
+            sums = self._sums(sides, "TRUE")
             self._result.rows = sums[0][0]
             if sums[0] == sums[1]:
                 return
@@ -241,11 +289,11 @@ class _Comparison:
             end = None if last is None else reader.rest_after(last)
             parts = [f"({rest})" if rest else "", f"NOT ({end})" if end else ""]
             where = " AND ".join(filter(None, parts)) or "TRUE"
-            sums = [side.sum(where) for side in sides]
+            sums = self._sums(sides, where)
             self._result.rows += sums[0][0]
             self._report(self._result.name, self._result.rows)
             if sums[0] != sums[1]:
-                rows = [{side.is_row(row): row for row in side.read(where)} for side in sides]
+                rows = self._read(sides, where)
                 keys = {**rows[0], **rows[1]}
                 suspects |= {key: None for key in keys if rows[0].get(key) != rows[1].get(key)}
             if end is None:
@@ -259,7 +307,7 @@ class _Comparison:
         limit = time.monotonic() + patience_s
         found: dict[str, list[Any]] = {}
         while suspects:
-            found = {key: [side.read(key) for side in sides] for key in suspects}
+            found = {key: self._read(sides, key) for key in suspects}
             suspects = {key: None for key, (first, second) in found.items() if first != second}
             if time.monotonic() >= limit:
                 break

@@ -108,7 +108,7 @@ class Repair:
         names = self._settings.selection.column_names(result.name)
         current = target.read_locked(writer, with_other_names(condition, names))
         # From here on the task cannot change the row. What the source does to it later comes after this.
-        if current == wanted or self._read(result, reader, condition) != wanted:
+        if self._read(result, reader, condition) != wanted:
             target.roll_back()
             return False
         for row in wanted:

@@ -7,8 +7,10 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from corral.mysql.checks.task import check_task
-from corral.mysql.errors import ReplicationError
+from corral.mysql.errors import ReplacedError, ReplicationError
 from corral.mysql.schema.selection import TableName
+from corral.mysql.servers import connect
+from corral.mysql.sinks.database.checkpoints import CheckpointStore
 from corral.mysql.source import rollbacks
 from corral.mysql.source.database import Source
 from corral.mysql.verify.comparison import compare
@@ -173,6 +175,112 @@ def test_schema_changes_have_their_session(shop: Shop) -> None:
         assert all(result.is_same for result in compare(task.settings, 0, lambda *_: None))
 
 
+def test_changes_that_the_target_cannot_repeat_give_a_snapshot(shop: Shop) -> None:
+    shop.at_target("CREATE DATABASE @@ CHARSET latin1")
+    shop.run(
+        "CREATE TABLE heap (v INT) ENGINE=MyISAM",
+        "CREATE TABLE parent (id INT PRIMARY KEY) ENGINE=MyISAM",
+        "CREATE TABLE child (id INT PRIMARY KEY) ENGINE=MyISAM",
+        "CREATE TABLE t (id INT PRIMARY KEY CHECK (id > 0))",
+        "CREATE TABLE memo (id INT) ENGINE=MEMORY",
+        *(f"INSERT INTO {table} VALUES (1), (2)" for table in ("heap", "parent", "child", "t", "memo")),
+    )
+    with shop.task() as task:
+        task.catch_up()
+        shop.run(
+            "CREATE TABLE words (v VARCHAR(9) PRIMARY KEY)",
+            "INSERT INTO words VALUES ('grün')",
+            "ALTER TABLE words ADD c VARCHAR(20) DEFAULT 'utf8mb4_0900_ai_ci'",
+            "DELETE FROM heap WHERE v = 1",
+            "INSERT INTO heap VALUES (3)",
+            "ALTER TABLE heap ADD id INT AUTO_INCREMENT PRIMARY KEY",
+            "ALTER TABLE parent ROW_FORMAT=FIXED",
+            "ALTER TABLE child ADD FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE",
+            "DELETE FROM parent WHERE id = 1",
+            "SET @five = 5, check_constraint_checks = 0",
+            "ALTER TABLE t ADD n INT DEFAULT (@five)",
+            "INSERT INTO t VALUES (-1, 0)",
+        )
+        shop.assert_same(task, "words", "heap", "parent", "child", "t")
+        shop.run(
+            "SET binlog_format = STATEMENT",
+            "CREATE TEMPORARY TABLE t (id INT)",
+            "TRUNCATE t",
+            "ALTER TABLE t ADD w INT",
+            # As MySQL 5.7 logs it after a restart.
+            "DELETE FROM `@@`.`memo`",
+        )
+        shop.assert_same(task, "t", "memo")
+
+
+def test_a_change_outlives_the_run_that_began_it(shop: Shop) -> None:
+    shop.run("CREATE TABLE t (id INT PRIMARY KEY, a INT, b INT)", "INSERT INTO t VALUES (1, 2, 3)")
+    with shop.task() as task:
+        task.catch_up()
+    # This session stands for that of a killed run, whose ALTER TABLE the server is still making.
+    with shop.target.connect() as before, before.cursor() as cursor:
+        store = CheckpointStore(shop.name)
+        connection = connect(address(shop.target))
+        store.take_over(connection, has_filters=False)
+        store.begin_schema_change(connection)
+        with task:
+            waiting = "SELECT 1 FROM information_schema.processlist WHERE state = 'User lock'"
+            wait_until(lambda: cursor.execute(waiting), limit_s=LIMIT_S)
+            with pytest.raises(ReplacedError):
+                store.begin_schema_change(connection)
+            connection.close()
+            shop.run("UPDATE t SET a = 4")
+            shop.assert_same(task, "t")
+
+
+def test_a_prepared_table_must_keep_the_values(shop: Shop) -> None:
+    columns = "id INT PRIMARY KEY, n INT UNSIGNED, v VARCHAR(9), d DECIMAL(8, 2), at DATETIME(3), e ENUM('a', 'b')"
+    shop.run(f"CREATE TABLE t ({columns})")
+    shop.at_target("CREATE DATABASE @@")
+    for change, count in (
+        ("MODIFY n BIGINT UNSIGNED, MODIFY v TEXT, MODIFY d DECIMAL(9, 3), MODIFY e ENUM('a', 'b', 'c')", 0),
+        ("MODIFY n BIGINT, MODIFY v VARCHAR(9) CHARSET latin1", 2),
+        ("MODIFY d DECIMAL(8, 1), MODIFY at DATE, MODIFY e ENUM('b', 'a')", 3),
+        ("MODIFY n INT UNSIGNED FIRST", 1),
+    ):
+        shop.at_target(f"CREATE OR REPLACE TABLE @@.t ({columns})", f"ALTER TABLE @@.t {change}")
+        assert sum(finding.is_error for finding in check_task(shop.task().settings)) == count, change
+
+
+def test_the_comparison_misses_nothing(shop: Shop) -> None:
+    def changed(task: Task) -> list[list[str]]:
+        return [[*each.changed, *each.added, *each.missing] for each in compare(task.settings, 0, lambda *_: None)]
+
+    create = "CREATE TABLE @@.t (id INT PRIMARY KEY, v VARCHAR(9) CHARSET {}, b LONGBLOB, n INT AS ({}) STORED)".format
+    insert = (
+        "INSERT INTO @@.t (id, v, b) VALUES (1, 'ü', ''), (2, '{}', ''), (3, '', REPEAT('{}', 34000000)), (4, '', '')"
+    )
+    shop.run(create("utf8mb4", "id"), insert.format("ü", "a"))
+    shop.at_target("CREATE DATABASE @@", create("latin1", "LEAST(id, 3)"), insert.format("Ã¼", "b"))
+    assert changed(shop.task()) == [["`id` = 2", "`id` = 3", "`id` = 4"]]
+    shop.run("DELETE FROM t WHERE id <> 3")
+    shop.at_target("DELETE FROM @@.t WHERE id <> 3")
+    assert changed(shop.task()) == [["`id` = 3"]]
+    with pytest.raises(ReplicationError, match="nothing was compared"):
+        changed(shop.task("typo"))
+    shop.run("CREATE TABLE a (id INT PRIMARY KEY)", "CREATE TABLE b LIKE a", "INSERT INTO b VALUES (1), (2)")
+    shop.at_target("CREATE TABLE @@.a (id INT PRIMARY KEY)", "INSERT INTO @@.a VALUES (1)")
+    assert changed(shop.task("a", "b", renamed={f"{shop.name}.b": "a"})) == [[], ["`id` = 2"]]
+
+
+def test_a_cascade_counts_although_its_key_is_gone(shop: Shop) -> None:
+    shop.run(
+        "CREATE TABLE parent (id INT PRIMARY KEY)",
+        "CREATE TABLE t (id INT PRIMARY KEY, CONSTRAINT up FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE)",
+        *(f"INSERT INTO {table} VALUES (1)" for table in ("parent", "t")),
+    )
+    with shop.task("t") as task:
+        task.catch_up()
+    shop.run("DELETE FROM parent", "ALTER TABLE t DROP FOREIGN KEY up")
+    with task, pytest.raises(ReplicationError, match="through a foreign key"):
+        task.catch_up()
+
+
 def test_hidden_columns(shop: Shop) -> None:
     shop.run(
         "CREATE TABLE t (id INT PRIMARY KEY, Mail VARCHAR(40) NOT NULL UNIQUE)",
@@ -183,6 +291,9 @@ def test_hidden_columns(shop: Shop) -> None:
         shop.run("INSERT INTO t VALUES (4, 'd')")
         task.catch_up()
         assert shop.at_target("SELECT * FROM @@.t ORDER BY id") == ((1, ""), (2, ""), (3, ""), (4, ""))
+        shop.run("ALTER IGNORE TABLE t ADD UNIQUE (Mail)")
+        task.catch_up()
+        assert shop.at_target("SELECT COUNT(*) FROM @@.t") == ((4,),)
         shop.run("ALTER TABLE t RENAME COLUMN mail TO address")
         with pytest.raises(ReplicationError, match=r"add \w+\.t\.address to hide"):
             task.catch_up()

@@ -19,6 +19,7 @@ from corral.mysql.findings import Finding, some
 from corral.mysql.schema.selection import OWN_DATABASE
 from corral.mysql.schema.tables import read_schema, read_variable
 from corral.mysql.servers import connect, disconnect, identify, query, quoted, text_literal
+from corral.mysql.sinks.database.prepared_tables import check_prepared_table
 from corral.mysql.sinks.database.triggers import check_triggers
 from corral.mysql.sinks.kinds import sink_class
 from corral.mysql.sinks.topic_clients import check_source_topics, check_topics, list_source_topics
@@ -68,7 +69,7 @@ def check_task(settings: TaskSettings) -> list[Finding]:
                 keeps_json_types = settings.first_copy and not identify(target).is_mariadb
                 for schema in filter(None, map(reader.cached_schema, names if keeps_json_types else ())):
                     findings += check_json_types(reader, schema, settings.selection)
-                findings += _check_both(settings, names, source, target)
+                findings += _check_both(settings, reader, names, source, target)
     return findings
 
 
@@ -194,10 +195,14 @@ def _check_tables(settings: TaskSettings, source: Source, connection: Any, names
         )
     rows = query(
         connection,
-        "SELECT table_schema, table_name FROM information_schema.tables"
+        "SELECT table_schema, table_name, engine FROM information_schema.tables"
         " WHERE table_type IN ('BASE TABLE', 'SYSTEM VERSIONED') AND engine <> 'InnoDB'",
     )
-    others = {(schema.decode(), table.decode()) for schema, table in rows}
+    others = {(schema.decode(), table.decode()): engine.upper() for schema, table, engine in rows}
+    merging = [name for name in names if others.get(name) == b"MRG_MYISAM"]
+    if merging and not settings.writes_records:
+        problem = f"these tables merge MyISAM tables, which become InnoDB at the target: {some(merging)}"
+        yield Finding(True, problem, "exclude them, and write only to their parts")
     unsafe = [name for name in names if name in others]
     if unsafe:
         at_target = "" if settings.writes_records else ", and they become InnoDB at the target"
@@ -324,7 +329,9 @@ def _check_target_rights(settings: TaskSettings, names: list[TableName], target:
             )
 
 
-def _check_both(settings: TaskSettings, names: list[TableName], source: Any, target: Any) -> Iterator[Finding]:
+def _check_both(
+    settings: TaskSettings, reader: Source, names: list[TableName], source: Any, target: Any
+) -> Iterator[Finding]:
     selection = settings.selection
     # Several MariaDB servers may have the same server_id.
     places = [query(each, "SELECT @@hostname, @@port, @@datadir") for each in (source, target)]
@@ -340,7 +347,7 @@ def _check_both(settings: TaskSettings, names: list[TableName], source: Any, tar
             f"the target takes rows of {limits[1]} bytes, and the source rows of {limits[0]} bytes",
             f"SET GLOBAL max_allowed_packet={limits[0]} at the target",
         )
-    yield from _check_target_tables(settings, names, target)
+    yield from _check_target_tables(settings, reader, names, target)
 
 
 def _check_two_way(source: Any, target: Any) -> Iterator[Finding]:
@@ -370,7 +377,9 @@ def _check_two_way(source: Any, target: Any) -> Iterator[Finding]:
         )
 
 
-def _check_target_tables(settings: TaskSettings, names: list[TableName], target: Any) -> Iterator[Finding]:
+def _check_target_tables(
+    settings: TaskSettings, source: Source, names: list[TableName], target: Any
+) -> Iterator[Finding]:
     existing = {
         (schema.decode(), table.decode())
         for schema, table in query(target, "SELECT table_schema, table_name FROM information_schema.tables")
@@ -382,7 +391,14 @@ def _check_target_tables(settings: TaskSettings, names: list[TableName], target:
         f"SELECT 1 FROM {quoted(OWN_DATABASE, 'tasks')}"
         f" WHERE name = {text_literal(settings.name)} AND position IS NOT NULL",
     )
-    if has_begun or not settings.first_copy:
+    if has_begun:
+        return
+    for name in names:
+        if settings.selection.target(name) in existing:
+            for finding in check_prepared_table(source, target, settings.selection, name):
+                # After start_at, the binlog may have the schema change that makes them alike.
+                yield finding._replace(is_error=settings.start_at is None)
+    if not settings.first_copy:
         return
     full = [
         str(name) for name in copies if name in existing and query(target, f"SELECT 1 FROM {quoted(*name)} LIMIT 1")

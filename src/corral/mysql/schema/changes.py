@@ -7,7 +7,7 @@ A statement whose kind is not listed here is UNKNOWN, never harmless.
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final
@@ -387,7 +387,9 @@ class _Parser:
             if any(token.word in ("SELECT", "TABLE") for token in self._tokens[self._at :]) or any(
                 self._has_sequence("VALUES", word) for word in ("ROW", "(")
             ):
-                return self._changes([] if is_temporary else [table])
+                if is_temporary:
+                    return replace(self._changes([]), mentions=self._mentions[:1], is_temporary=True)
+                return self._changes([table])
             statement = self._end(Action.CREATE_TABLE, [table], is_conditional=is_conditional)
             statement.is_temporary = is_temporary
             return statement

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from corral.mysql.servers import Server
 
 _COLLATION: Final = re.compile(
-    r"\b(?:utf8mb4_0900_(?P<mysql>ai_ci|as_ci|as_cs|bin)"
+    r"(?P<before>^|(?i:\bCOLLATE)[\s='\"`]+)(?P<name>utf8mb4_0900_(?P<mysql>ai_ci|as_ci|as_cs|bin)"
     r"|(?:(?P<charset>utf8mb[34])_)?uca1400_(?:nopad_)?(?P<mariadb>a[is]_c[is])"
     r"|(?P<padded>\w+?)_nopad_(?P<kind>bin|ci))\b"
 )
@@ -22,9 +22,9 @@ _HAS_UCA_900: Final = (8, 0, 17)
 
 
 def translated(statement: str, server: Server) -> str:
-    """A statement with the collations of this server that are nearest to the original ones."""
+    """A statement or a collation's name, with the collations of this server that are nearest to the original ones."""
     return _COLLATION.sub(
-        lambda match: _for_mariadb(match, server) if server.is_mariadb else _for_mysql(match, server), statement
+        lambda match: match["before"] + (_for_mariadb if server.is_mariadb else _for_mysql)(match, server), statement
     )
 
 
@@ -58,7 +58,7 @@ def _for_mariadb(match: re.Match[str], server: Server) -> str:
             return f"utf8mb4_uca1400_nopad_{kind}"
         return "utf8mb4_nopad_bin" if kind == "as_cs" else "utf8mb4_unicode_520_nopad_ci"
     if match["mariadb"] is None or has_new:
-        return match[0]
+        return match["name"]
     return f"{match['charset'] or 'utf8mb4'}_unicode_520_ci"
 
 
@@ -66,7 +66,7 @@ def _for_mysql(match: re.Match[str], server: Server) -> str:
     has_new = server.number >= _HAS_UCA_900
     if match["mysql"] is not None:
         if has_new:
-            return match[0]
+            return match["name"]
         return "utf8mb4_bin" if match["mysql"] in ("bin", "as_cs") else "utf8mb4_unicode_520_ci"
     if match["mariadb"] is None:
         return f"{match['padded']}_{match['kind']}"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from graphlib import CycleError, TopologicalSorter
+from itertools import product
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.mysql.schema.selection import TableName
@@ -78,6 +79,17 @@ class ForeignKeys:
         self._actions: dict[ForeignKey, dict[str, str]] = {}
         self._effects: dict[tuple[TableName, frozenset[str] | None], dict[TableName, set[TableName]]] = {}
 
+    def add_missing(self, other: ForeignKeys, names: Callable[[TableName], Iterable[TableName]]) -> None:
+        """Add the keys of another server that this one lacks. ``names`` tells what its tables are called here."""
+        known = {key[:3] for key in self.keys}
+        for key in other.keys:
+            for child, parent in product(names(key.child), names(key.parent)):
+                if (child, key.name, parent) not in known:
+                    added = key._replace(child=child, parent=parent)
+                    self.keys.append(added)
+                    self._children.setdefault(parent, []).append(added)
+                    self._actions[added] = other.actions(key)
+
     def referenced_columns(self, name: TableName) -> frozenset[str]:
         """The columns of a table that foreign keys refer to."""
         return frozenset(column for key in self._children.get(name, ()) for column in key.parent_columns)
@@ -103,7 +115,7 @@ class ForeignKeys:
                 for key in self._children.get(table, ()):
                     if changed is not None and changed.isdisjoint(key.parent_columns):
                         continue
-                    action = self._action(key, "DELETE" if changed is None else "UPDATE")
+                    action = self.actions(key).get("DELETE" if changed is None else "UPDATE")
                     if action is None:
                         continue
                     before = upstream.get(key.child, set())
@@ -114,10 +126,10 @@ class ForeignKeys:
             self._effects[name, columns] = upstream
         return self._effects[name, columns]
 
-    def _action(self, key: ForeignKey, event: str) -> str | None:
-        """What a foreign key does to the child ON DELETE or ON UPDATE; None if it changes nothing."""
+    def actions(self, key: ForeignKey) -> dict[str, str]:
+        """What a foreign key does to the child ON DELETE and ON UPDATE, if it changes something."""
         if key not in self._actions:
             start = f"  CONSTRAINT {quoted(key.name)} FOREIGN KEY "
             lines = (self._definition(key.child) or "").split("\n")
             self._actions[key] = dict(_ACTION.findall(next((line for line in lines if line.startswith(start)), "")))
-        return self._actions[key].get(event)
+        return self._actions[key]

@@ -21,6 +21,10 @@ if TYPE_CHECKING:
 _OF_TRANSACTIONS: Final = re.compile(rb"BEGIN$|COMMIT$|ROLLBACK\b|SAVEPOINT |XA ")
 _INTRODUCED: Final = re.compile(rb"(?<![\w'\"`])(_(?:binary|utf8\w*|latin\d)\s*'(?:[^'\\]|\\.|'')*')", re.IGNORECASE)
 """A literal whose bytes are in a character set of its own."""
+_EMPTIED: Final = re.compile(r"DELETE FROM (`(?:[^`]|``)+`\.`(?:[^`]|``)+`)")
+"""What older servers log, also with binlog_format=ROW, for a MEMORY table that has lost its rows in a restart."""
+_USES_TEMPORARY: Final = 0x4
+"""The flag of a statement that may have used a temporary table."""
 _SHOWN: Final = 500
 
 log = logging.getLogger("corral.replicator")
@@ -34,6 +38,8 @@ class LoggedStatements:
         self._selection = selection
         self._programs: dict[tuple[str, TableName], bool] = {}
         """Whether the source has a view, trigger or function, by the query and the name."""
+        self._temporary: set[tuple[int, int, TableName]] = set()
+        """Temporary tables, by server and session. Only sessions without binlog_format=ROW log them."""
 
     def read(self, event: Query) -> Statement | None:
         """The statement of an event; None if it cannot have changed anything that is copied."""
@@ -42,6 +48,10 @@ class LoggedStatements:
         sql_mode = event.session.sql_mode or 0
         text = with_portable_comments(self._decoded(event), sql_mode, self._source.server)
         statement = parse_statement(text, event.schema, sql_mode, folds_names=self._source.folds_names)
+        if self._is_of_temporary_table(statement, event):
+            return None
+        if (emptied := _EMPTIED.fullmatch(text)) and self._source.engine(statement.tables[0]) == "MEMORY":
+            statement = parse_statement(f"TRUNCATE {emptied[1]}", "", folds_names=self._source.folds_names)
         if statement.action is Action.DATA:
             return statement if self._reach(statement) is not None else None
         if statement.action is Action.TRANSACTION or statement.is_temporary:
@@ -57,6 +67,22 @@ class LoggedStatements:
             return statement if self._selection.has_database(statement.database) else None
         is_relevant = statement.action is Action.UNKNOWN or any(map(self._selection.has, statement.tables))
         return statement if is_relevant else None
+
+    def _is_of_temporary_table(self, statement: Statement, event: Query) -> bool:
+        """Whether DDL has changed a temporary table. In its session, that hides a real one with the same name."""
+        keys = [(event.header.server_id, event.thread, each.name) for each in statement.mentions]
+        if statement.is_temporary and statement.action is Action.DROP_TABLE:
+            self._temporary.difference_update(keys)
+        elif statement.is_temporary:
+            self._temporary.add(keys[0])
+        elif statement.action in (Action.ALTER_TABLE, Action.TRUNCATE_TABLE) and keys[0] in self._temporary:
+            if not event.header.flags & _USES_TEMPORARY:
+                return False
+            for name in statement.moves.values():
+                self._temporary.discard(keys[0])
+                self._temporary.add((*keys[0][:2], name))
+            return True
+        return False
 
     def check(self, statement: Statement) -> None:
         """Raises ReplicationError if no target can follow a statement that :meth:`read` has returned."""
@@ -121,6 +147,11 @@ class LoggedStatements:
             table = statement.tables[-1]
             if selection.hidden_columns(statement.tables[0], [old]) and not selection.hidden_columns(table, [new]):
                 return f"{table}.{new}"
+        if statement.action is Action.MOVE_PARTITION:
+            for origin, final in (statement.tables, statement.tables[::-1]):
+                for column in selection.hidden_patterns(origin) if all(map(selection.has, statement.tables)) else ():
+                    if not selection.hidden_columns(final, [column]):
+                        return f"{final}.{column}"
         for origin, final in moves.items():
             # A table whose name another one takes is the old one of an online schema change, and gets no more rows.
             if selection.has(final) and origin not in moves.values():

@@ -89,6 +89,11 @@ class RowFilter:
         rows = iter([row if row is not None and next(results) else None for pair in images for row in pair])
         for part in event.with_images(zip(rows, rows, strict=True)):
             if part.change is not event.change:
+                if any(after is not None and ABSENT in after for _, after in part.images):
+                    raise ReplicationError(
+                        f"a row enters the filter of {self._name}, and the binlog lacks some of its columns: set"
+                        " binlog_row_image=FULL in all sessions, skip the transaction, and run verify --repair"
+                    )
                 # The source still has the row, so its children are as they were.
                 part.checks_foreign_keys = False
             yield part

@@ -18,6 +18,7 @@ from corral.mysql.source.cascades import unlogged_effects
 
 if TYPE_CHECKING:
     from corral.mysql.binlog.events import Rows
+    from corral.mysql.schema.foreign_keys import ForeignKeys
     from corral.mysql.schema.selection import Selection, TableName
     from corral.mysql.sinks.database.copied_tables import CopiedTables
     from corral.mysql.sinks.database.target import Target
@@ -39,11 +40,27 @@ class Cascades:
         self._targets: dict[TableName, TableName | None] = {}
         self._sources: dict[TableName, list[TableName]] = {}
 
+    def add_keys_of_target(self, keys: ForeignKeys) -> None:
+        """The target has the keys of the task's position. Since then, the source may have dropped or moved one."""
+        origins, selection = self._tables.origins(), self._selection
+        schemas = {name.schema for names in origins.values() for name in names}
+
+        def names(target: TableName) -> list[TableName]:
+            # A parent that is not copied is known only by the references to it.
+            others = {target._replace(schema=schema) for schema in (target.schema, *schemas)}
+            return origins.get(target) or [
+                name for name in others if selection.target(name) == target and not selection.has(name)
+            ]
+
+        keys.add_missing(self._target.foreign_keys({name.schema for name in origins}), names)
+
     def can_check(self, event: Rows, name: TableName) -> bool:
         """Whether the target can apply an event with its foreign keys switched on."""
         target = self._target_of(name)
         if event.change is Change.DELETE or target is None:
             return True
+        if self._selection.hidden and self._hides_foreign_key(name):
+            return False
         for parent in self._target.parents(target):
             if parent not in self._sources:
                 self._sources[parent] = self._selection.sources(parent)
@@ -85,7 +102,7 @@ class Cascades:
             gaps = [table for table in via if not self._is_complete(table)]
             if not gaps and not self.can_check(event, name):
                 gaps = [name]
-            if not gaps and self._filters_by_foreign_key(child):
+            if not gaps and (self._filters_by_foreign_key(child) or self._hides_foreign_key(child)):
                 gaps = [child]
             if gaps and self._tables.treatment(child) is not Treatment.SKIP and self._exists(child):
                 return child, min(gaps, key=lambda table: self._target_of(table) is not None)
@@ -102,6 +119,14 @@ class Cascades:
 
     def _is_complete(self, name: TableName) -> bool:
         return not self._tables.has(name) and self._exists(name) and not self._condition(name)
+
+    def _hides_foreign_key(self, name: TableName) -> bool:
+        """Whether the target lacks the values by which a table refers to a parent."""
+        hidden = self._selection.hidden_columns
+        return any(
+            key.child == name and (hidden(name, key.columns) or hidden(key.parent, key.parent_columns))
+            for key in self._source.foreign_keys(self._selection).keys
+        )
 
     def _filters_by_foreign_key(self, name: TableName) -> bool:
         """Whether a cascade may move rows into the filter on values, or out of it."""

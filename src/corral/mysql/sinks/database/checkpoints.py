@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import re
 from dataclasses import asdict, dataclass
@@ -82,6 +83,7 @@ class CheckpointStore:
 
     def __init__(self, task: str) -> None:
         self._task = text_literal(task)
+        self._lock = f"'corral {hashlib.sha256(task.encode()).hexdigest()[:40]}'"
         self._runner = 0
         self._file_identity = ""
 
@@ -113,6 +115,9 @@ class CheckpointStore:
         self._runner = int(runner) + 1
         query(connection, f"UPDATE {_TASKS} SET runner = {self._runner} WHERE name = {self._task}")
         query(connection, "COMMIT")
+        # A server completes a schema change whose client is gone. Until then the tables look as if it had not begun.
+        self._take_lock(connection)
+        query(connection, f"DO RELEASE_LOCK({self._lock})")
         tables = {
             TableName(schema.decode(), table.decode()): TableState(
                 Phase(state.decode()), rest and rest.decode(), int(copied)
@@ -130,6 +135,18 @@ class CheckpointStore:
         position = position and Position.from_json(position).with_file_identity(self._file_identity)
         checkpoint = Checkpoint(position, tables, where=where)
         return checkpoint, pending and PendingChange(**json.loads(pending))
+
+    def begin_schema_change(self, connection: Connection[Any]) -> None:
+        """Make the next runner wait until this session has ended. Raises ReplacedError."""
+        self._take_lock(connection)
+        runners = query(connection, f"SELECT 1 FROM {_TASKS} WHERE name = {self._task} AND runner = {self._runner}")
+        self.check(len(runners))
+
+    def _take_lock(self, connection: Connection[Any]) -> None:
+        # The status of a task that waits shows this text.
+        statement = f"SELECT GET_LOCK({self._lock}, 3600) AS `the schema change of the run before must end`"
+        while query(connection, statement)[0][0] != b"1":
+            continue
 
     def read_position(self, connection: Connection[Any]) -> Position | None:
         """What the last commit has stored; None before the first start."""

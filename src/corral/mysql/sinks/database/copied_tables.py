@@ -71,6 +71,13 @@ class CopiedTables:
         """Whether the target is known to have all of a table."""
         return name in self._complete
 
+    def origins(self) -> dict[TableName, list[TableName]]:
+        """The tables of the source that are copied, completely or not, by their names at the target."""
+        found: dict[TableName, list[TableName]] = {}
+        for name in (*self._complete, *self._pending):
+            found.setdefault(self._selection.target(name), []).append(name)
+        return found
+
     def tables_of(self, schema: str) -> list[TableName]:
         """The tables of a database of the source that are copied, completely or not."""
         return sorted(name for name in (*self._complete, *self._pending) if name.schema == schema)
@@ -138,11 +145,22 @@ class CopiedTables:
 
     def restart(self, name: TableName, reason: str) -> None:
         """As :meth:`discard`, within a transaction."""
+        self.refuse_shared_snapshot(name, reason)
         log.warning("%s is copied again, because %s", name, reason)
         self._snapshot.interrupt([name])
         self._snapshot.unchunked.add(name)
         self._target.delete_all(self._selection.target(name))
         self._note(name, TableState(Phase.CREATING))
+
+    def refuse_shared_snapshot(self, name: TableName, reason: str) -> None:
+        """Raises ReplicationError if other tables have rows in the same copy, which a snapshot would remove."""
+        target = self._selection.target(name)
+        for other in self._source.sharing(self._selection, name):
+            raise ReplicationError(
+                f"{name} needs a new snapshot, because {reason}. That would remove the rows of {other} from {target}:"
+                " make the change there, `skip` the transaction if there is one, and run"
+                " 'corral replicator verify --repair'"
+            )
 
     # What is in the binlog
 
@@ -171,7 +189,7 @@ class CopiedTables:
                 if self._source.is_sequence(name):
                     ((_, text),) = self._source.query(f"SHOW CREATE SEQUENCE {quoted(*name)}")
                     options = text.decode().rpartition("`")[2]
-                self._create_database(name)
+                self.create_database(name)
                 self._target.change_schema(f"CREATE SEQUENCE {quoted(*target)}{options}")
 
     # Tables at the target
@@ -182,7 +200,7 @@ class CopiedTables:
         if self._target.schema(target) is not None:
             self._target.change_schema(f"DROP TABLE IF EXISTS {quoted(*target)}")
 
-    def _create_database(self, name: TableName) -> None:
+    def create_database(self, name: TableName) -> None:
         """Create the database of a table that the settings have included later, or have moved."""
         database = self._selection.target(name).schema
         where = f"FROM information_schema.schemata WHERE schema_name = {text_literal(database)}"
@@ -199,11 +217,12 @@ class CopiedTables:
         if self._target.schema(target) is not None:
             if _has_rows(self._target, target):
                 raise ReplicationError(f"the target has rows in {target}: empty the table, or set first_copy = false")
+            self._target.refuse_other_types(self._source, name)
         else:
             self.store(name, TableState(Phase.CREATING))
             statement = parse_statement(definition, name.schema)
             try:
-                self._create_database(name)
+                self.create_database(name)
                 self.create_sequences(statement)
                 self._target.change_schema(statement.with_names(self._selection.target, self._selection.column_names))
             except ReplicationError:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import logging
 import re
-from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import pymysql
@@ -17,6 +16,7 @@ from corral.mysql.schema.selection import TableName
 from corral.mysql.servers import quoted, text_literal
 from corral.mysql.sinks.database.checkpoints import PendingChange
 from corral.mysql.sinks.database.session_settings import session_settings
+from corral.mysql.sinks.database.unrepeatable import UnrepeatableChanges
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -33,11 +33,6 @@ if TYPE_CHECKING:
 _COPIED_ROWS: Final = re.compile(r"\s+START\s+TRANSACTION\s*$", re.IGNORECASE)
 """What MySQL adds to the log of CREATE TABLE ... SELECT. The rows follow."""
 _AUTO_INCREMENT: Final = re.compile(rb" AUTO_INCREMENT=\d+")
-_UNREPEATABLE: Final = frozenset(
-    {"UUID", "UUID_SHORT", "UUID_V4", "UUID_V7", "SYS_GUID", "RAND", "RANDOM_BYTES", "SYSDATE", "CONNECTION_ID"}
-    | {"USER", "SESSION_USER", "SYSTEM_USER", "CURRENT_USER", "DATABASE", "SCHEMA", "VERSION"}
-)
-"""Functions that give other values at the target."""
 
 log = logging.getLogger("corral.replicator")
 
@@ -72,6 +67,7 @@ class SchemaApplier:
         self._tables = tables
         self._adjustments = adjustments
         self._is_two_way = is_two_way
+        self._unrepeatable = UnrepeatableChanges(source, target, selection)
 
     def apply(self, statement: Statement, event: Query, gtid: str) -> None:
         """Do what a statement of the log has done. Raises ReplicationError if that is impossible."""
@@ -103,8 +99,8 @@ class SchemaApplier:
         is_drop = statement.action is Action.DROP_TABLE or bool(statement.database)
         for name in filter(self._tables.is_complete if is_drop else self._selection.has, names):
             target = self._selection.target(name)
-            for other in self._selection.sources(target):
-                if other not in names and other not in statement.tables and self._source.schema(other) is not None:
+            for other in self._source.sharing(self._selection, name):
+                if other not in names and other not in statement.tables:
                     raise ReplicationError(
                         f"{statement.text} would also remove the rows of {other} from {target}: make the change for"
                         f" those of {name} there, and continue with `task skip`"
@@ -135,12 +131,17 @@ class SchemaApplier:
         if not all(map(self._tables.is_complete, likes)):
             self._copy_again(name, f"it is made like {likes[0]}, which the target does not have")
             return
+        self._tables.create_database(name)
+        reason = None if likes else self._unrepeatable.of_create(statement)
+        if reason is not None:
+            self._copy_again(name, reason)
+            return
         self._run(self._text(statement), change, [name])
         self._finish(name, likes[0] if likes else name)
 
     def _alter_table(self, change: _Change) -> None:
         name = change.statement.tables[0]
-        reason = _why_unrepeatable(change) if self._tables.is_complete(name) else "the target does not have it"
+        reason = self._why_unrepeatable(change) if self._tables.is_complete(name) else "the target does not have it"
         if change.statement.converts(self._selection.condition(name)):
             reason = "the values in its filter may have changed"
         if reason is not None:
@@ -148,6 +149,9 @@ class SchemaApplier:
             return
         self._run(self._text(change.statement), change, [name])
         self._finish(name, name)
+
+    def _why_unrepeatable(self, change: _Change) -> str | None:
+        return self._unrepeatable.of_alter(change.statement, change.settings)
 
     def _drop_tables(self, change: _Change) -> None:
         names = [name for name in change.statement.tables if self._tables.is_complete(name)]
@@ -182,15 +186,19 @@ class SchemaApplier:
         kept = {
             old: new
             for old, new in kept.items()
-            if condition(old) == condition(new) and not statement.converts(condition(new))
+            if condition(old) == condition(new)
+            and not statement.converts(condition(new))
+            and not self._hides_more(old, new)
         }
         is_swap = bool(kept) and set(kept) == set(kept.values())
-        if (is_alter and _why_unrepeatable(change)) or (is_swap and self._is_in_doubt(change, statement.tables)):
+        if (is_alter and self._why_unrepeatable(change)) or (is_swap and self._is_in_doubt(change, statement.tables)):
             kept = {}
         for old in moves.keys() - kept.keys():
             if self._tables.is_complete(old):
                 log.warning("%s has become %s, so it is dropped at the target", old, moves[old])
                 self._tables.discard(old)
+        for new in kept.values():
+            self._tables.create_database(new)
         if kept:
             self._run(self._text(statement) if is_alter else self._rename_text(kept), change, statement.tables)
         for old, new in kept.items():
@@ -205,6 +213,12 @@ class SchemaApplier:
                 self._tables.register(new)
             elif self._needs_copy(new, f"it was {old}, which the target does not have"):
                 self._tables.add(new)
+
+    def _hides_more(self, old: TableName, new: TableName) -> bool:
+        """Whether a table has values at the target that are hidden under its new name."""
+        schema = self._target.schema(self._selection.target(old)) if self._selection.hidden else None
+        columns = [*self._selection.column_names(old), *(each.name for each in schema.columns)] if schema else []
+        return not self._selection.hidden_columns(new, columns) <= self._selection.hidden_columns(old, columns)
 
     def _rename_text(self, moves: dict[TableName, TableName]) -> str:
         """One statement for all tables. The names in between at the source may be in a database that is not copied."""
@@ -236,6 +250,7 @@ class SchemaApplier:
         schema = self._source.schema(name)
         if schema is not None and not schema.is_table:
             return False
+        self._tables.refuse_shared_snapshot(name, reason)
         if not self._is_two_way:
             log.warning("%s is copied from the source, because %s", name, reason)
         elif schema is not None:
@@ -295,7 +310,8 @@ class SchemaApplier:
 
     def _is_in_doubt(self, change: _Change, names: Sequence[TableName]) -> bool:
         """Whether nothing tells if the runner before has swapped tables that look alike."""
-        return self._is_repeated(change) and self._table_ids(list(map(self._selection.target, names))) is None
+        # InnoDB lists partitions, and names with other signs than letters and digits, under other names.
+        return self._is_repeated(change) and not self._table_ids(list(map(self._selection.target, names)))
 
     def _run(self, text: str, change: _Change, names: Sequence[TableName]) -> None:
         """Run a statement on tables, unless the runner before has done it. Without tables it can be run twice."""
@@ -334,21 +350,3 @@ class SchemaApplier:
             )
         except pymysql.MySQLError:
             return None
-
-
-def _why_unrepeatable(change: _Change) -> str | None:
-    """Why an ALTER TABLE would give the rows of the target other values; None if it would not."""
-    statement = change.statement
-    words = [token.word for token in statement.tokens]
-    pairs = list(pairwise(words))
-    if ("IMPORT", "TABLESPACE") in pairs or ("IMPORT", "PARTITION") in pairs or ("DISCARD", "TABLESPACE") in pairs:
-        return "its tablespace was replaced"
-    if not change.settings.has_same_time_zone and statement.has_words("MODIFY", "CHANGE"):
-        return "its values were converted in the source's system time zone, which the target does not have"
-    if "ADD" in words and "DEFAULT" in words:
-        default = pairs[words.index("DEFAULT") :]
-        if any(each.is_sequence for each in statement.mentions) or any(
-            word in _UNREPEATABLE and following == "(" for word, following in default
-        ):
-            return "a new column was filled by a function that gives other values at the target"
-    return None

@@ -69,6 +69,8 @@ class DatabaseSink(Sink):
         self.checkpoint = self._target.take_over()
         self._where = self.checkpoint.where
         self._tables.load(self.checkpoint.tables)
+        self._source.add_earlier_keys = self._cascades.add_keys_of_target
+        self._source.forget_schemas()
 
     def start(self, position: Position, *, is_new: bool) -> None:
         self._target.position = position
@@ -150,6 +152,7 @@ class DatabaseSink(Sink):
 
     def apply_ddl(self, statement: Statement, event: Query, transaction: Transaction) -> None:
         self._ddl.apply(statement, event, transaction.id)
+        self._source.forget_schemas()
 
     def create_table(self, name: TableName, definition: str) -> None:
         self._tables.create(name, definition)
@@ -177,6 +180,7 @@ class DatabaseSink(Sink):
             self._target.commit()
 
     def restart_snapshot(self, name: TableName) -> None:
+        self._tables.refuse_shared_snapshot(name, "it was requested, or its filter has changed")
         self._tables.note_ddl([name])
         if self._tables.is_complete(name):
             self._tables.discard(name)

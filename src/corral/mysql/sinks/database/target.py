@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
@@ -14,8 +15,9 @@ from corral.mysql.binlog.events import Change
 from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.errors import ConflictError, ReplicationError
 from corral.mysql.findings import raise_for_errors
+from corral.mysql.schema.definitions import show_create_table
 from corral.mysql.schema.dialects import translated
-from corral.mysql.schema.foreign_keys import read_foreign_keys
+from corral.mysql.schema.foreign_keys import ForeignKeys, read_foreign_keys
 from corral.mysql.schema.selection import Selection, TableName
 from corral.mysql.schema.tables import read_collations, read_schema
 from corral.mysql.servers import connect, disconnect, identify, query, quoted, text_literal
@@ -23,6 +25,7 @@ from corral.mysql.settings import ConflictRule
 from corral.mysql.sinks.database.batches import BEGIN, COMMIT, run_alone, run_batch
 from corral.mysql.sinks.database.checkpoints import CheckpointStore, PendingChange
 from corral.mysql.sinks.database.conflicts import Conflicts
+from corral.mysql.sinks.database.prepared_tables import check_prepared_table
 from corral.mysql.sinks.database.row_statements import RowChange, RowStatement, RowWriter, merged
 from corral.mysql.sinks.database.triggers import VARIABLE, check_triggers
 from corral.mysql.sinks.database.writers import Unit, Writers
@@ -38,6 +41,7 @@ if TYPE_CHECKING:
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.servers import Address
     from corral.mysql.sinks.base import Checkpoint
+    from corral.mysql.source.database import Source
     from corral.mysql.source.snapshot import TableState
 
 _STATEMENT_BYTES: Final = 512 * 1024
@@ -58,9 +62,19 @@ _FOR_SCHEMA_CHANGES: Final = {
     # The source has checked them, and parents may be missing here.
     "foreign_key_checks": "'OFF'",
     "explicit_defaults_for_timestamp": "'ON'",
+    # The source has taken the table, perhaps with another engine, and logs a generated key as a part of it.
+    "innodb_strict_mode": "'OFF'",
+    "sql_generate_invisible_primary_key": "'OFF'",
+    # A process that stands still must not keep the next runner waiting.
+    "wait_timeout": "40",
 }
-_PRIVILEGED: Final = ("default_collation_for_utf8mb4", "explicit_defaults_for_timestamp")
-"""Variables that a session may be unable to set. They decide defaults of columns, not values of rows."""
+_PRIVILEGED: Final = {
+    "default_collation_for_utf8mb4": logging.WARNING,
+    "explicit_defaults_for_timestamp": logging.WARNING,
+    "sql_generate_invisible_primary_key": logging.WARNING,
+    "innodb_strict_mode": logging.DEBUG,
+}
+"""Variables that a session may be unable to set, and how that is logged. They do not decide values of rows."""
 
 log = logging.getLogger("corral.replicator")
 
@@ -140,7 +154,9 @@ class Target:
             connection,
             f"SET SESSION time_zone = '+00:00', sql_mode = '{_STRICT}', innodb_lock_wait_timeout = {_LOCK_WAIT_S},"
             " foreign_key_checks = 1, character_set_results = NULL, sql_safe_updates = 0, sql_auto_is_null = 0,"
-            f" sql_quote_show_create = 1, {VARIABLE} = 1",
+            f" sql_quote_show_create = 1, {VARIABLE} = 1"
+            # The source has judged the rows, and may have done so without its checks.
+            " /*M!100201 , check_constraint_checks = 0 */",
         )
         # The library does not ask for it.
         connection.max_allowed_packet = int(query(connection, "SELECT @@max_allowed_packet")[0][0])
@@ -187,12 +203,21 @@ class Target:
             self._parents[name] = {key.parent for key in keys}
         return self._parents[name]
 
+    def foreign_keys(self, schemas: Collection[str]) -> ForeignKeys:
+        """The foreign keys of some databases of the target."""
+        run = partial(query, self._connection)
+        return ForeignKeys(run, partial(show_create_table, run), schemas)
+
     def refuse_triggers(self, name: TableName, is_copied: Callable[[TableName], bool]) -> None:
         """Raises ReplicationError if a trigger of a table would change copied rows. Call it before each change."""
         now_s = time.monotonic()
         if now_s >= self._triggers_due_s.get(name, 0.0):
             raise_for_errors(check_triggers(lambda statement: query(self._connection, statement), name, is_copied))
             self._triggers_due_s[name] = now_s + _TRIGGERS_S
+
+    def refuse_other_types(self, source: Source, name: TableName) -> None:
+        """Raises ReplicationError if the copy of a table, which a person has created, would change values."""
+        raise_for_errors(check_prepared_table(source, self._connection, self._selection, name))
 
     def existing(self, names: Collection[TableName]) -> set[TableName]:
         """Those of these tables that the target has."""
@@ -525,6 +550,7 @@ class Target:
         try:
             # After close(), this raises: a stopped run must not begin a change.
             self._connection.ping(reconnect=False)
+            self._store.begin_schema_change(connection)
             _set_variables(connection, {**_FOR_SCHEMA_CHANGES, **(settings or {})})
             query(connection, statement.encode(errors="surrogateescape"))
         except pymysql.DatabaseError as error:
@@ -555,7 +581,7 @@ def _set_variables(connection: Any, settings: Mapping[str, str]) -> None:
         except pymysql.OperationalError as error:
             if name not in _PRIVILEGED or error.args[0] in _LOST:
                 raise
-            log.warning("a schema change runs without %s = %s: %s", name, value, error.args[1])
+            log.log(_PRIVILEGED[name], "a schema change runs without %s = %s: %s", name, value, error.args[1])
 
 
 _LOST: Final = (2006, 2013, 1053, 1205, 1213, 1317, 1927, 3024)

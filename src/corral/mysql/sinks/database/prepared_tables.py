@@ -1,0 +1,95 @@
+"""Tables that a person has created at the target: whether they would change values without an error of the server."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Any, Final
+
+from corral.mysql.binlog.tables import Kind
+from corral.mysql.findings import Finding
+from corral.mysql.schema.column_types import charset_name
+from corral.mysql.schema.definitions import read_members
+from corral.mysql.schema.tables import read_schema
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from corral.mysql.schema.selection import Selection, TableName
+    from corral.mysql.schema.tables import TableColumn
+    from corral.mysql.source.database import Source
+
+_SCALE: Final = re.compile(r"(?:(?:decimal|float|double)\(\d+,|(?:time|datetime|timestamp)\()(\d+)")
+_FLOATING: Final = (Kind.FLOAT, Kind.DOUBLE)
+_WIDER: Final = {
+    Kind.INTEGER: (Kind.DECIMAL, Kind.STRING),
+    Kind.YEAR: (Kind.INTEGER,),
+    Kind.BITS: (Kind.INTEGER,),
+    Kind.FLOAT: (Kind.DOUBLE,),
+    Kind.DECIMAL: (Kind.STRING,),
+    Kind.DATE: (Kind.DATETIME, Kind.STRING),
+    Kind.TIME: (Kind.STRING,),
+    Kind.DATETIME: (Kind.TIMESTAMP, Kind.STRING),
+    Kind.TIMESTAMP: (Kind.DATETIME, Kind.STRING),
+    Kind.STRING: (Kind.JSON,),
+    Kind.JSON: (Kind.STRING,),
+    Kind.GEOMETRY: (Kind.STRING,),
+    Kind.VECTOR: (Kind.STRING,),
+}
+"""The other kinds of column that keep a value or refuse it. ENUM and SET are written by their numbers."""
+_FULL: Final = "or SET GLOBAL binlog_row_metadata='FULL' at the source, if it has this setting"
+
+
+def check_prepared_table(source: Source, target: Any, selection: Selection, name: TableName) -> Iterator[Finding]:
+    """Compare a table of the source with its copy, if there is one. ``target`` is a connection."""
+    ours, theirs = source.schema(name), read_schema(target, selection.target(name))
+    if ours is None or theirs is None:
+        return
+    metadata = source.variable("binlog_row_metadata")
+    names = selection.column_names(name)
+    hidden = selection.hidden_columns(name, [column.name for column in ours.columns])
+    for index, column in enumerate(ours.columns):
+        other = theirs.column(names.get(column.name.lower(), column.name)) or theirs.column(column.name)
+        if other is None:
+            continue
+        if metadata != "FULL" and theirs.columns.index(other) != index:
+            problem = f"{theirs.name} has its columns in another order at the target, and the binlog has no names"
+            yield Finding(True, problem, f"give them the order of the source, {_FULL}")
+            return
+        if column.name in hidden or other.is_generated:
+            continue
+        problem = f"{name}.{column.name} is {_shown(column)}, and {_shown(other)} at the target, which changes values"
+        keeps = _keeps(column, other)
+        if keeps and column.kind in (Kind.ENUM, Kind.SET):
+            members = source.members(name, column)
+            keeps = members == read_members(target, theirs.name, other)[: len(members)]
+        if not keeps:
+            yield Finding(True, problem, "give it the type of the source")
+        elif metadata in (None, "NO_LOG") and _reading(column) != _reading(other):
+            yield Finding(True, problem, f"give it the type of the source, {_FULL}")
+
+
+def _keeps(ours: TableColumn, theirs: TableColumn) -> bool:
+    """Strict mode refuses what is too large, but rounds fractions."""
+    if theirs.kind is not ours.kind and theirs.kind not in _WIDER.get(ours.kind, ()):
+        return False
+    return theirs.kind is Kind.STRING or _scale(theirs) >= _scale(ours)
+
+
+def _scale(column: TableColumn) -> float:
+    match = _SCALE.match(column.full_type)
+    return int(match[1]) if match else float("inf") if column.kind in _FLOATING else 0
+
+
+def _reading(column: TableColumn) -> object:
+    """What a binlog without metadata does not tell about a column, so that the target's is taken."""
+    if column.kind is Kind.INTEGER:
+        return column.is_unsigned
+    if column.kind is Kind.JSON:
+        return "utf8mb4"
+    # Text in utf8mb3 or ASCII is the same in utf8mb4, and the server refuses what the former lack.
+    charset = charset_name(column.charset or "") if column.kind is Kind.STRING else ""
+    return "utf8mb4" if charset in ("utf8", "ascii") else charset
+
+
+def _shown(column: TableColumn) -> str:
+    return column.full_type if column.charset is None else f"{column.full_type} in {column.charset}"

@@ -1,0 +1,125 @@
+"""Schema changes that would not do at the target what they did at the source."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from typing import TYPE_CHECKING, Final
+
+from corral.mysql.schema.column_types import charset_name, outer_words
+from corral.mysql.servers import text_literal
+
+if TYPE_CHECKING:
+    from corral.mysql.schema.changes import Statement
+    from corral.mysql.schema.selection import Selection, TableName
+    from corral.mysql.schema.tables import TableSchema
+    from corral.mysql.servers import Server
+    from corral.mysql.sinks.database.session_settings import SessionSettings
+    from corral.mysql.sinks.database.target import Target
+    from corral.mysql.source.database import Source
+
+_FUNCTIONS: Final = frozenset(
+    {"UUID", "UUID_SHORT", "UUID_V4", "UUID_V7", "SYS_GUID", "RAND", "RANDOM_BYTES", "SYSDATE", "CONNECTION_ID"}
+    | {"USER", "SESSION_USER", "SYSTEM_USER", "DATABASE", "SCHEMA", "VERSION"}
+)
+"""Functions that give other values at the target."""
+_OF_THE_SESSION: Final = frozenset({"@", "CURRENT_USER", "CURRENT_ROLE"})
+
+
+class UnrepeatableChanges:
+    """Each method gives the reason why the table must be copied from the source; None if the statement can run."""
+
+    def __init__(self, source: Source, target: Target, selection: Selection) -> None:
+        self._source = source
+        self._target = target
+        self._selection = selection
+
+    def of_create(self, statement: Statement) -> str | None:
+        """For CREATE TABLE with a list of columns."""
+        name, options = statement.tables[0], set(outer_words(statement.tokens))
+        if options.isdisjoint(("CHARSET", "SET", "COLLATE")):
+            ours = _default_charset(self._source, name.schema)
+            theirs = _default_charset(self._target, self._selection.target(name).schema)
+            if ours not in (None, theirs):
+                return f"its database has the character set {ours}, and {theirs} at the target"
+        return self._of_foreign_keys(statement, has_same_engine="ENGINE" in options)
+
+    def of_alter(self, statement: Statement, settings: SessionSettings) -> str | None:
+        """For ALTER TABLE."""
+        pairs = set(pairwise(token.word for token in statement.tokens))
+        if not pairs.isdisjoint({("IMPORT", "TABLESPACE"), ("IMPORT", "PARTITION"), ("DISCARD", "TABLESPACE")}):
+            return "its tablespace was replaced"
+        if not settings.has_same_time_zone and statement.has_words("MODIFY", "CHANGE"):
+            return "its values were converted in the source's system time zone, which the target does not have"
+        name = statement.tables[0]
+        schema = self._target.schema(self._selection.target(name))
+        if schema is None:
+            return None
+        hidden = self._hidden(name, schema)
+        if _has_other_default(statement, set(hidden)):
+            return "a new column was filled by an expression that gives other values at the target"
+        removes_duplicates = ("IGNORE", "TABLE") in pairs
+        if (removes_duplicates or _numbers_rows(statement, schema)) and not self._has_same_order(statement, schema):
+            return "the result depends on all of its rows and on their order"
+        is_constant = any(hidden.get(token.name.lower()) is False for token in statement.tokens)
+        if (removes_duplicates and hidden) or (is_constant and statement.has_words("UNIQUE")):
+            return "a unique key may have a hidden column"
+        return self._of_foreign_keys(statement, has_same_engine=False)
+
+    def _hidden(self, name: TableName, schema: TableSchema) -> dict[str, bool]:
+        """Whether each hidden column can be NULL, by its name at the source in small letters."""
+        old_names = {new: old for old, new in self._selection.column_names(name).items()}
+        columns = {old_names.get(each.name, each.name).lower(): each.is_nullable for each in schema.columns}
+        return {column: columns[column] for column in self._selection.hidden_columns(name, columns)}
+
+    def _has_same_order(self, statement: Statement, schema: TableSchema) -> bool:
+        """Whether both servers read the same rows in the same order when they rebuild a table."""
+        return bool(schema.key) and not self._selection.condition(statement.tables[0]) and self._is_innodb(statement)
+
+    def _is_innodb(self, statement: Statement) -> bool:
+        return self._source.engine(statement.tables[-1]) in (None, "InnoDB")
+
+    def _of_foreign_keys(self, statement: Statement, *, has_same_engine: bool) -> str | None:
+        """A cascade that only one side makes is not in the binlog."""
+        words = [token.word for token in statement.tokens]
+        is_inline = words.count("REFERENCES") > words.count("FOREIGN") - list(pairwise(words)).count(
+            ("DROP", "FOREIGN")
+        )
+        if is_inline and _has_inline_keys(self._source.server) != _has_inline_keys(self._target.server):
+            return "only one of the servers makes a foreign key of REFERENCES in a column's definition"
+        if "REFERENCES" in words and not has_same_engine and not self._is_innodb(statement):
+            return "its engine ignores foreign keys, and the target's does not"
+        return None
+
+
+def _has_inline_keys(server: Server) -> bool:
+    return server.is_mariadb or server.number >= (9, 0, 0)
+
+
+def _default_charset(server: Source | Target, database: str) -> str | None:
+    rows = server.query(
+        "SELECT default_character_set_name FROM information_schema.schemata"
+        f" WHERE schema_name = {text_literal(database)}"
+    )
+    return charset_name(rows[0][0].decode()) if rows else None
+
+
+def _has_other_default(statement: Statement, hidden: set[str]) -> bool:
+    words = [token.word for token in statement.tokens]
+    if "ADD" not in words or "DEFAULT" not in words:
+        return False
+    return any(each.is_sequence for each in statement.mentions) or any(
+        (before.word in _FUNCTIONS and token.word == "(")
+        or token.word in _OF_THE_SESSION
+        or (token.name.lower() in hidden and before.word != "AFTER")
+        for before, token in pairwise(statement.tokens[words.index("DEFAULT") :])
+    )
+
+
+def _numbers_rows(statement: Statement, schema: TableSchema) -> bool:
+    """Whether a column becomes AUTO_INCREMENT. The option of a table has a number after that word."""
+    words = [*(token.word for token in statement.tokens), ""]
+    is_named = any(
+        word in ("AUTO_INCREMENT", "SERIAL") and following != "=" and not following.isdigit()
+        for word, following in pairwise(words)
+    )
+    return is_named and ("DROP" in words or not any(column.is_numbered for column in schema.columns))

@@ -470,6 +470,16 @@ def test_an_empty_table_at_the_target_is_filled(shop: Shop) -> None:
     shop.run("INSERT INTO a VALUES (1)")
     with shop.task() as task:
         shop.assert_same(task, "a", "b")
+    # While a table is left out or a column is hidden, the target misses their changes.
+    with shop.task("a", hidden=(f"{shop.name}.a.v",)) as task:
+        shop.run("INSERT INTO b VALUES (2)", "ALTER TABLE a ADD v INT", "UPDATE a SET v = 1")
+        task.catch_up()
+    with shop.task() as task, pytest.raises(ReplicationError, match="is newly included, and the target has rows"):
+        task.fail()
+    shop.at_target("TRUNCATE @@.b")
+    with shop.task() as task:
+        wait_until(lambda: task.status or task.error, limit_s=LIMIT_S)
+        shop.assert_same(task, "a", "b")
 
 
 def test_every_character_set_is_decoded_as_the_server_does(shop: Shop) -> None:

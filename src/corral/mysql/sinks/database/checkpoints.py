@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.positions import Position
 from corral.mysql.errors import ReplacedError, check_version
-from corral.mysql.schema.selection import OWN_DATABASE, TableName
+from corral.mysql.schema.selection import OWN_DATABASE, Selection, TableName
 from corral.mysql.servers import query, quoted, text_literal
 from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.source.snapshot import Phase, TableState
@@ -38,6 +38,12 @@ _BINLOGS_TABLE: Final = f"""CREATE TABLE IF NOT EXISTS {_BINLOGS} (
     identity TEXT NOT NULL
 ) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COMMENT='{_COMMENT}{_VERSION}'"""
 """See :attr:`Position.file_identity`. Targets of older versions lack the table."""
+_SELECTIONS: Final = quoted(OWN_DATABASE, "selections")
+_SELECTIONS_TABLE: Final = f"""CREATE TABLE IF NOT EXISTS {_SELECTIONS} (
+    task VARCHAR(190) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin PRIMARY KEY,
+    patterns LONGTEXT NOT NULL
+) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COMMENT='{_COMMENT}{_VERSION}'"""
+"""The tables and columns that the last run has followed. Targets of older versions lack the table."""
 _TABLES: Final = (
     f"CREATE DATABASE IF NOT EXISTS {quoted(OWN_DATABASE)}",
     f"""CREATE TABLE IF NOT EXISTS {_TASKS} (
@@ -105,6 +111,8 @@ class CheckpointStore:
                 query(connection, statement)
         if b"binlogs" not in comments:
             query(connection, _BINLOGS_TABLE)
+        if b"selections" not in comments:
+            query(connection, _SELECTIONS_TABLE)
         if has_filters and b"filters" not in comments:
             query(connection, _FILTERS_TABLE)
         query(connection, f"INSERT IGNORE INTO {_TASKS} (name, runner) VALUES ({self._task}, 0)")
@@ -152,6 +160,19 @@ class CheckpointStore:
         """What the last commit has stored; None before the first start."""
         rows = query(connection, f"SELECT position FROM {_TASKS} WHERE name = {self._task}")
         return Position.from_json(rows[0][0]) if rows and rows[0][0] else None
+
+    def read_selection(self, connection: Connection[Any]) -> Selection | None:
+        """Which tables and columns the last run has followed; None if it has not told."""
+        rows = query(connection, f"SELECT patterns FROM {_SELECTIONS} WHERE task = {self._task}")
+        if not rows:
+            return None
+        include, exclude, hidden = map(tuple, json.loads(rows[0][0]))
+        return Selection(include, exclude, hidden=hidden)
+
+    def selection_statement(self, selection: Selection) -> bytes:
+        """The statement that stores what :meth:`read_selection` gives."""
+        patterns = text_literal(json.dumps([selection.include, selection.exclude, selection.hidden]))
+        return f"REPLACE INTO {_SELECTIONS} VALUES ({self._task}, {patterns})".encode()
 
     def position_statement(self, position: Position, pending: PendingChange | None) -> bytes:
         """The statement that stores a position. It must meet one row, or there is a newer runner."""

@@ -94,7 +94,8 @@ class CopiedTables:
     def reconcile(self, *, fills_empty: bool) -> None:
         """At the start of a run: compare with the settings and with the tables that the target has. This commits.
 
-        With ``fills_empty``, an empty table that a person has prepared for a newly included one gets a snapshot.
+        With ``fills_empty``, an empty table that a person has prepared for a newly included one gets a snapshot, and
+        so does a table with other hidden columns. Raises ReplicationError for a newly included table that has rows.
         """
         for name, state in list(self._pending.items()):
             if not self._selection.has(name):
@@ -106,15 +107,42 @@ class CopiedTables:
         existing = self._target.existing(targets.values())
         for name in [name for name in self._complete if targets[name] not in existing or not self._selection.has(name)]:
             self.forget(name)
+        before = (self._target.stored_selection() if fills_empty else None) or self._selection
         for name in candidates:
             if targets[name] not in existing or name in self._complete:
                 continue
-            if fills_empty and not _has_rows(self._target, targets[name]) and _has_rows(self._source, name):
-                self.add(name)
-            else:
+            if not fills_empty:
                 self.adopt(name)
+            elif not _has_rows(self._target, targets[name]):
+                (self.add if _has_rows(self._source, name) else self.adopt)(name)
+            elif before.has(name):
+                self.adopt(name)
+            else:
+                # It has missed the changes up to now.
+                raise ReplicationError(
+                    f"{name} is newly included, and the target has rows in {targets[name]}: drop or empty the table,"
+                    " or start the task once with first_copy = false if both sides are the same now"
+                )
+        if before.hidden != self._selection.hidden:
+            self._discard_with_other_hidden_columns(before)
+        self._target.store_selection()
         self._target.commit()
         self._adjustments.adjust_all(self._complete)
+
+    def _discard_with_other_hidden_columns(self, before: Selection) -> None:
+        begun = [name for name, state in self._pending.items() if state.phase is Phase.COPYING]
+        for name in sorted((*self._complete, *begun)):
+            columns = self.columns(name)
+            if before.hidden_columns(name, columns) != self._selection.hidden_columns(name, columns):
+                self.refuse_shared_snapshot(name, "other columns are hidden")
+                log.warning("%s is copied again, because other columns are hidden", name)
+                self.discard(name)
+
+    def columns(self, name: TableName) -> list[str]:
+        """The columns that a table has at the task's position, by their names at the source."""
+        schema = self._target.schema(self._selection.target(name))
+        old_names = {new: old for old, new in self._selection.column_names(name).items()}
+        return [old_names.get(column.name, column.name) for column in schema.columns] if schema else []
 
     def adopt(self, name: TableName) -> None:
         """Register a table that the target has, unless another table of the source has made it."""

@@ -216,8 +216,7 @@ class SchemaApplier:
 
     def _hides_more(self, old: TableName, new: TableName) -> bool:
         """Whether a table has values at the target that are hidden under its new name."""
-        schema = self._target.schema(self._selection.target(old)) if self._selection.hidden else None
-        columns = [*self._selection.column_names(old), *(each.name for each in schema.columns)] if schema else []
+        columns = self._tables.columns(old) if self._selection.hidden else []
         return not self._selection.hidden_columns(new, columns) <= self._selection.hidden_columns(old, columns)
 
     def _rename_text(self, moves: dict[TableName, TableName]) -> str:

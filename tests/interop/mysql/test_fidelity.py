@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -14,6 +15,7 @@ from corral.mysql.sinks.database.checkpoints import CheckpointStore
 from corral.mysql.source import rollbacks
 from corral.mysql.source.database import Source
 from corral.mysql.verify.comparison import compare
+from corral.mysql.verify.repair import Repair
 from tests.support.interop.databases import Database
 from tests.support.interop.replicated import LIMIT_S, Task, address, difference
 from tests.support.waiting import wait_until
@@ -266,6 +268,16 @@ def test_the_comparison_misses_nothing(shop: Shop) -> None:
     shop.run("CREATE TABLE a (id INT PRIMARY KEY)", "CREATE TABLE b LIKE a", "INSERT INTO b VALUES (1), (2)")
     shop.at_target("CREATE TABLE @@.a (id INT PRIMARY KEY)", "INSERT INTO @@.a VALUES (1)")
     assert changed(shop.task("a", "b", renamed={f"{shop.name}.b": "a"})) == [[], ["`id` = 2"]]
+
+
+def test_a_repair_exchanges_unique_values(shop: Shop) -> None:
+    shop.run("CREATE TABLE t (id INT PRIMARY KEY, u INT UNIQUE)", "INSERT INTO t VALUES (1, 1), (2, 2)")
+    with shop.task() as task:
+        task.catch_up()
+        shop.at_target("DELETE FROM @@.t", "INSERT INTO @@.t VALUES (1, 2), (2, 1)")
+        with closing(Repair(task.settings, LIMIT_S)) as repair:
+            assert [repair.correct(result) for result in compare(task.settings, 0, lambda *_: None)] == [2]
+        shop.assert_same(task, "t")
 
 
 def test_a_cascade_counts_although_its_key_is_gone(shop: Shop) -> None:

@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
 
-from corral.mysql.errors import ReplicationError
+from corral.mysql.errors import ConflictError, ReplicationError
 from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.sinks.database.target import Target
 from corral.mysql.source.database import Source
 from corral.mysql.source.json_types import with_json_types
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Mapping
 
     from corral.mysql.settings import TaskSettings
     from corral.mysql.source.database import TableReader
@@ -66,7 +66,15 @@ class Repair:
         conditions = [*result.added, *result.changed, *result.missing]
         wanted = {condition: self._read(result, reader, condition) for condition in conditions}
         self._wait_for_task()
-        return sum(self._correct_row(result, reader, condition, rows) for condition, rows in wanted.items())
+        count, colliding = 0, {}
+        for condition, rows in wanted.items():
+            try:
+                count += self._correct_rows(result, reader, {condition: rows})
+            except ConflictError:
+                # Another row that differs may have its value in a unique key. They are replaced together.
+                self._target.roll_back()
+                colliding[condition] = rows
+        return count + (self._correct_rows(result, reader, colliding) if colliding else 0)
 
     def _read(self, result: TableResult, reader: TableReader, condition: str) -> list[Any]:
         rows = reader.read_where(self._settings.selection.restricted(result.name, condition))
@@ -89,32 +97,33 @@ class Repair:
                 )
             time.sleep(_LOOK_S)
 
-    def _correct_row(self, result: TableResult, reader: TableReader, condition: str, wanted: Iterable[Any]) -> bool:
+    def _correct_rows(self, result: TableResult, reader: TableReader, wanted: Mapping[str, list[Any]]) -> int:
         for attempt in range(_ATTEMPTS):
             try:
-                return self._write(result, reader, condition, wanted)
+                return self._write(result, reader, wanted)
             except pymysql.OperationalError as error:
                 # The task works on the same rows.
                 self._target.roll_back()
                 if error.args[0] not in (_DEADLOCK, _LOCK_WAIT) or attempt == _ATTEMPTS - 1:
                     raise
-        return False
+        return 0
 
-    def _write(self, result: TableResult, reader: TableReader, condition: str, wanted: Iterable[Any]) -> bool:
+    def _write(self, result: TableResult, reader: TableReader, wanted: Mapping[str, list[Any]]) -> int:
+        """Correct rows, by their conditions, in one transaction. Returns how many were written."""
         target = self._target
         name = self._settings.selection.target(result.name)
         writer = target.writer(reader.table, name)
         target.begin_rows()
         names = self._settings.selection.column_names(result.name)
-        current = target.read_locked(writer, with_other_names(condition, names))
-        # From here on the task cannot change the row. What the source does to it later comes after this.
-        if self._read(result, reader, condition) != wanted:
-            target.roll_back()
-            return False
-        for row in wanted:
-            target.run_alone(writer.overwrite(row, row) if current else writer.insert([row]))
-        if not wanted:
-            for row in current:
+        current = {each: target.read_locked(writer, with_other_names(each, names)) for each in wanted}
+        # From here on the task cannot change the rows. What the source does to them later comes after this.
+        due = [each for each, rows in wanted.items() if self._read(result, reader, each) == rows]
+        replaced = [each for each in due if len(wanted) > 1 or not (wanted[each] and current[each])]
+        for each in replaced:
+            for row in current[each]:
                 target.run_alone(writer.delete_by_key(row))
+        for each in due:
+            for row in wanted[each]:
+                target.run_alone(writer.insert([row]) if each in replaced else writer.overwrite(row, row))
         target.commit_rows()
-        return True
+        return len(due)

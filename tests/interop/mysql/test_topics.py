@@ -16,6 +16,8 @@ from corral.cli.replicator.tasks_file import read_tasks
 from corral.mysql.binlog.positions import Position
 from corral.mysql.checks.task import check_task
 from corral.mysql.errors import PurgedError, ReplicationError, UnreachableError
+from corral.mysql.findings import Finding
+from corral.mysql.pipeline import from_topics
 from corral.mysql.schema.selection import Selection, TableName
 from corral.mysql.servers import Address
 from corral.mysql.settings import TaskSettings, Topics, read_task
@@ -317,6 +319,63 @@ def test_topics_are_the_source_of_a_database(source: Database, schemas: bool) ->
             wait_until(lambda: source.run(f"SELECT id FROM {name}_copy.t") == ((6,),), limit_s=LIMIT_S)
         with reader.starting_at(Position("", 0, f"p.{name}.t:0:999")), pytest.raises(PurgedError, match="offset 999"):
             reader.fail()
+
+
+def change(after: Any, before: Any = None, op: str = "c") -> dict[str, Any]:
+    return {"op": op, "before": before, "after": after}
+
+
+FOREIGN_RECORDS = {
+    # The target's columns, keys and values of records, and the rows afterwards or the reason to stop.
+    "prefix": ("k TEXT, PRIMARY KEY (k(1))", 2 * [({"k": "ab"}, change({"k": "ab"}))], (("ab",),)),
+    "nulls": ("k INT UNIQUE", [({"k": None}, change({"k": None})), ({"k": None}, None)], ((None,),)),
+    "other_key": ("a INT PRIMARY KEY, b INT", [({"a": 1, "b": 1}, change({"a": 1, "b": 1}))], r"key .* is \(a, b\)"),
+    "unavailable": ("v TEXT", [(None, change({"v": "__debezium_unavailable_value"}))], "lacks the value of v"),
+    "shared": ("k INT PRIMARY KEY", [(None, change(None, op="t"))], "a truncate has no order"),
+}
+
+
+def test_records_of_other_producers_are_applied_or_refused(source: Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    def reader(table: str, **settings: Any) -> Task:
+        given = {"source": {"brokers": broker.address, "prefix": "p"}, "target": {}, "include": [f"others.{table}*"]}
+        task = Task(source, source, table)
+        task.settings = replace(read_task(table, given | settings), target=task.settings.target)
+        return task
+
+    source.run("CREATE DATABASE others")
+    with Broker(num_partitions=1) as broker:
+        producer = Producer({"bootstrap.servers": broker.address})
+        broker.create_topic("p.others.shared_too")
+        for table, (columns, records, expected) in FOREIGN_RECORDS.items():
+            source.run(f"CREATE TABLE others.{table} ({columns})")
+            broker.create_topic(f"p.others.{table}")
+            for key, value in records:
+                producer.produce(f"p.others.{table}", value and json.dumps(value), key and json.dumps(key))
+            producer.flush()
+            with reader(table, rename={"others.shared_too": "shared"}) as task:
+                if isinstance(expected, str):
+                    with pytest.raises(ReplicationError, match=expected):
+                        task.fail()
+                    continue
+                wait_until(lambda: task.error or (task.status and not task.status.lag_s), limit_s=LIMIT_S)
+                assert (task.error, source.run(f"SELECT * FROM others.{table}")) == (None, expected)
+        hiding = [reader("nulls", hide=[f"others.nulls.{column}"]).settings for column in "Kw"]
+        assert [len(check_task(settings)) for settings in hiding] == [0, 1]
+        # An open transaction holds back the records after it.
+        monkeypatch.setattr(from_topics, "_REFRESH_S", 0.2)
+        blocker = Producer({"bootstrap.servers": broker.address, "transactional.id": "blocker"})
+        blocker.init_transactions(LIMIT_S)
+        with reader("nulls") as task:
+            blocker.begin_transaction()
+            blocker.produce("p.others.nulls", b"")
+            blocker.flush()
+            wait_until(lambda: task.status and task.status.lag_s > 1, limit_s=LIMIT_S)
+            blocker.abort_transaction(LIMIT_S)
+            wait_until(lambda: not task.status.lag_s, limit_s=LIMIT_S)
+            # The ACL for the notices counts also after the first start.
+            monkeypatch.setattr(from_topics, "check_notices", lambda _: [Finding(True, "may not read", "", True)])
+            with pytest.raises(UnreachableError, match="may not read"):
+                task.fail()
 
 
 def test_a_task_reads_its_last_position_and_keeps_its_partitioner(monkeypatch: pytest.MonkeyPatch) -> None:

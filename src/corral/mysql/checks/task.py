@@ -14,6 +14,7 @@ import pymysql
 from corral.mysql.binlog.events import Heartbeat, TransactionStart
 from corral.mysql.binlog.stream import Stream
 from corral.mysql.checks.binlog import check_binlog, check_time_format
+from corral.mysql.checks.record_tables import check_record_tables
 from corral.mysql.errors import HopelessError, ReplicationError
 from corral.mysql.findings import Finding, some
 from corral.mysql.schema.selection import OWN_DATABASE
@@ -89,6 +90,7 @@ def _check_from_topics(settings: TaskSettings, topics: Topics) -> list[Finding]:
             copies = [settings.selection.target(name) for name in names]
             findings += [*_check_target(target), *_check_target_rights(settings, names, target)]
             findings += _check_triggers(copies, target)
+            findings += check_record_tables(settings.selection, listed, target)
             if missing := [name for name in copies if read_schema(target, name) is None]:
                 problem = f"records do not define tables, and the target lacks {some(missing)}"
                 findings.append(Finding(True, problem, "create them, or exclude them"))

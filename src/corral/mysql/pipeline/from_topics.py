@@ -6,6 +6,7 @@ import json
 import logging
 import re
 import time
+from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
 import confluent_kafka
@@ -23,7 +24,13 @@ from corral.mysql.pipeline.record_applier import RecordApplier
 from corral.mysql.pipeline.run import Replication
 from corral.mysql.pipeline.status import Reporter, Status
 from corral.mysql.sinks.database.target import Target
-from corral.mysql.sinks.topic_clients import client_properties, list_source_topics, table_of_topic
+from corral.mysql.sinks.topic_clients import (
+    check_notices,
+    client_properties,
+    list_ends,
+    list_source_topics,
+    table_of_topic,
+)
 from corral.mysql.source.database import Source
 from corral.system.settings.errors import ConfigError
 
@@ -98,7 +105,14 @@ class _Follower:
         """The table and the number of partitions of each topic that is read. That of the notices has no table."""
         self._skipped_notices: set[str] = set()
         """A skip covers all notices about a topic, until the task has caught up."""
+        self._partitions: Counter[TableName] = Counter()
+        """How many partitions have rows for each table of the target."""
         self._behind: set[TopicPartition] = set()
+        self._ends: dict[TopicPartition, int] = {}
+        self._ends_at = time.time()
+        """When the partitions had these ends. They are asked for again when the task has reached them."""
+        self._changed_at: float | None = None
+        """The timestamp of the last record, until the task has caught up."""
         self._reporter = Reporter(report, lambda lag_s: Status(target.position, 0, 0, self._records, lag_s))
         self._records = 0
         self._refresh_due_s = 0.0
@@ -121,13 +135,20 @@ class _Follower:
         if not self._behind:
             self.skips = False
             self._skipped_notices.clear()
-            self._reporter.measure(None)
+            self._changed_at = None
+        if time.time() - self._ends_at > 3 * _REFRESH_S:
+            # A partition whose leader is away, or that has an open transaction, gives neither records nor an error.
+            self._reporter.measure(min(self._ends_at, self._changed_at or self._ends_at))
+        elif not self._behind or (first is not None and self._changed_at is not None):
+            self._reporter.measure(self._changed_at)
         self._reporter.tick()
 
     def _refresh(self, *, is_rewound: bool = False) -> None:
         source, selection = self._settings.source_topics, self._settings.selection
         assert source is not None
         listed = list_source_topics(source, selection)
+        if None not in listed:
+            raise_for_errors(check_notices(source))
         for gone in self._topic_ids.keys() - {topic.name for topic in listed.values()}:
             # It may pass: a broker that has just started knows no topic yet.
             if (table := table_of_topic(source.prefix, gone)) and selection.has(table):
@@ -148,6 +169,12 @@ class _Follower:
                     self._check_order(topic.name, new)
                 self._topics[topic.name] = name, len(topic.partitions)
                 self._assign(new, is_rewound=is_rewound)
+                if name:
+                    self._partitions[selection.target(name)] += len(new)
+        if all(self._offsets[each] >= end for each, end in self._ends.items()):
+            ends = list_ends(source, [each for topic in listed.values() for each in topic.topic_partitions])
+            if ends is not None:
+                self._ends, self._ends_at = ends, time.time()
         self._refresh_due_s = time.monotonic() + _REFRESH_S
 
     def _check_order(self, topic: str, new: list[TopicPartition]) -> None:
@@ -179,7 +206,7 @@ class _Follower:
         error, partition = message.error(), TopicPartition(message.topic(), message.partition())
         if error is None:
             self._behind.add(partition)
-            self._reporter.measure(message.timestamp()[1] / 1000)
+            self._changed_at = message.timestamp()[1] / 1000
             self._apply(message)
             self._offsets[partition] = message.offset() + 1
             self._records += 1
@@ -197,12 +224,13 @@ class _Follower:
             raise KafkaException(error)
 
     def _apply(self, message: Any) -> None:
-        name, partitions = self._topics[message.topic()]
+        name, _ = self._topics[message.topic()]
         if name is None:
             self._take_notice(message)
             return
         try:
-            self._applier.apply(name, message.key(), message.value(), is_ordered=partitions == 1)
+            is_ordered = self._partitions[self._settings.selection.target(name)] == 1
+            self._applier.apply(name, message.key(), message.value(), is_ordered=is_ordered)
             if self.skips:
                 self._target.flush()
         except (ValueError, ReplicationError) as error:

@@ -2,43 +2,51 @@
 
 from __future__ import annotations
 
+import base64
 import json
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.errors import ReplicationError
 from corral.mysql.pipeline.record_rows import ImageReader, scale_of
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
     from corral.mysql.binlog.rows import Row
-    from corral.mysql.binlog.tables import Table
     from corral.mysql.schema.selection import Selection, TableName
+    from corral.mysql.sinks.database.row_statements import RowWriter
     from corral.mysql.sinks.database.target import Target
     from corral.mysql.source.database import Source
 
+_UNAVAILABLE: Final = "__debezium_unavailable_value"
+_PLACEHOLDERS: Final = (_UNAVAILABLE, base64.b64encode(_UNAVAILABLE.encode()).decode())
+"""What Debezium writes for a TEXT or BLOB that the binlog lacks."""
+
 
 class RecordApplier:
-    """Gives each row the values of its last record. So records that a producer repeats do no harm."""
+    """Gives each row the values of its last record. So a repeated record leaves no second row."""
 
     def __init__(self, target: Target, tables: Source, selection: Selection) -> None:
         """``tables`` is a connection to the target, too."""
         self._target = target
         self._tables = tables
         self._selection = selection
-        self._readers: dict[tuple[object, ...], ImageReader] = {}
+        self._readers: dict[tuple[object, ...], tuple[ImageReader, tuple[str, ...]]] = {}
+        """For each form of records, with the target's columns for their key."""
 
     def apply(self, name: TableName, key: bytes | None, value: bytes | None, *, is_ordered: bool) -> None:
-        """Queue the change of a record. ``is_ordered`` tells that its topic has one partition.
+        """Queue the change of a record. ``is_ordered`` tells that no other partition has rows for its target table.
 
         Raises ValueError if the record is not understood, and ReplicationError.
         """
-        target = self._selection.target(name)
+        target, identity = self._selection.target(name), _key_fields(key)
         self._target.refuse_triggers(target, lambda other: bool(self._selection.sources(other)))
         if value is None:
             # After compaction, the tombstone may be all that is left of a delete.
-            if key is not None:
-                image, schema = _unwrapped(key)
-                self._target.put(*self._read(name, image, schema), target, is_deleted=True)
+            image, schema = ({}, {}) if key is None else _unwrapped(key)
+            if identity:
+                self._target.put(*self._read(name, identity, image, schema), is_deleted=True)
             return
         envelope, schema = _unwrapped(value)
         operation, before, after = (envelope.get(field) for field in ("op", "before", "after"))
@@ -46,31 +54,39 @@ class RecordApplier:
         if operation == "t" and is_ordered:
             self._target.delete_all(target)
         elif operation == "t":
-            raise ValueError(f"a truncate has no order among the records of other partitions: correct {target} by hand")
+            raise ValueError(
+                f"a truncate has no order among the other partitions or topics that go to {target}: correct it by hand"
+            )
         elif operation == "d" and isinstance(before, dict):
-            self._target.put(*self._read(name, before, schema), target, is_deleted=True)
+            self._target.put(*self._read(name, identity, before, schema), is_deleted=True)
         elif operation in ("c", "r", "u") and isinstance(after, dict):
-            table, row = self._read(name, after, schema)
+            _refuse_placeholders(after)
+            writer, row = self._read(name, identity, after, schema)
             if isinstance(before, dict):
-                old_table, old = self._read(name, before, schema)
-                old_key = self._target.writer(old_table, target).key(old)
-                if not old_key or old_key != self._target.writer(table, target).key(row):
-                    self._target.put(old_table, old, target, is_deleted=True)
-            self._target.put(table, row, target, is_deleted=False)
+                old_writer, old = self._read(name, identity, before, schema)
+                if not old_writer.has_key or old_writer.key(old) != writer.key(row):
+                    self._target.put(old_writer, old, is_deleted=True)
+            self._target.put(writer, row, is_deleted=False)
         else:
             raise ValueError("it is not a change record with op, before and after")
 
-    def _read(self, name: TableName, image: dict[str, Any], schema: dict[str, Any]) -> tuple[Table, Row]:
+    def _read(
+        self, name: TableName, identity: tuple[str, ...], image: dict[str, Any], schema: dict[str, Any]
+    ) -> tuple[RowWriter, Row]:
         fields = schema.get("fields", ())
-        form = (name, *image, *[f"{each['name']}{each.get('parameters')}" for each in fields if "name" in each])
+        if any(image.get(field) is None for field in identity):
+            identity = ()
+        named = [f"{each['name']}{each.get('parameters')}" for each in fields if "name" in each]
+        form = (name, identity, *image, *named)
         if form not in self._readers:
-            table, scales = self._table(name, list(image))
-            self._readers[form] = ImageReader(table, fields, scales)
-        reader = self._readers[form]
-        return reader.table, reader.row(image)
+            self._readers[form] = self._reader(name, identity, list(image), fields)
+        reader, key = self._readers[form]
+        return self._target.writer(reader.table, self._selection.target(name), key), reader.row(image)
 
-    def _table(self, name: TableName, fields: list[str]) -> tuple[Table, dict[str, int | None]]:
-        """The columns of the target that take these fields, with the names that they have in records, and scales."""
+    def _reader(
+        self, name: TableName, identity: tuple[str, ...], fields: list[str], schemas: Sequence[Mapping[str, Any]]
+    ) -> tuple[ImageReader, tuple[str, ...]]:
+        """What reads these fields for the columns of the target, and the columns that take the key."""
         target, names = self._selection.target(name), self._selection.column_names(name)
         # Other fields than before: a person may just have altered the table.
         self._target.forget_schemas()
@@ -78,16 +94,49 @@ class RecordApplier:
         if schema is None:
             raise ReplicationError(f"the target has no table {target}: create it, or exclude {name}")
         table = self._tables.reader(schema, with_generated=True).table
-        known = {column.name: column for column in table.columns}
-        columns = []
+        # Names of columns ignore case.
+        known = {str(column.name).lower(): column for column in table.columns}
+        columns = {}
         for field in fields:
             wanted = names.get(field.lower(), field)
-            if wanted not in known:
+            if wanted.lower() not in known:
                 raise ReplicationError(f"{target} at the target lacks the column {wanted}: add it")
-            columns.append(replace(known[wanted], name=field))
-        by_name = {column.name: scale_of(column) for column in schema.columns}
-        scales = {field: by_name[names.get(field.lower(), field)] for field in fields}
-        return replace(table, schema=name.schema, name=name.table, columns=tuple(columns)), scales
+            columns[field] = known[wanted.lower()]
+        key = tuple(str(columns[field].name) for field in identity)
+        if key and not any(set(key) == set(unique) for _, unique in schema.unique_keys):
+            raise ReplicationError(
+                f"the key of the record is ({', '.join(key)}), so {target} at the target needs that primary or unique"
+                " key: add it"
+            )
+        # The writer renames columns itself.
+        labels = {field: field if field.lower() in names else str(columns[field].name) for field in fields}
+        scales = {column.name: scale_of(column) for column in schema.columns}
+        labelled = tuple(replace(columns[field], name=labels[field]) for field in fields)
+        reader = ImageReader(
+            replace(table, schema=name.schema, name=name.table, columns=labelled),
+            [{**each, "field": labels.get(each["field"])} for each in schemas],
+            {labels[field]: scales[str(columns[field].name)] for field in fields},
+        )
+        return reader, key
+
+
+def _key_fields(key: bytes | None) -> tuple[str, ...]:
+    """The fields that identify the row of a record; empty if its key does not tell."""
+    try:
+        image = {} if key is None else _unwrapped(key)[0]
+    except ValueError:
+        return ()
+    # Debezium also takes a unique key that allows NULL, which many rows can have.
+    return () if None in image.values() else tuple(image)
+
+
+def _refuse_placeholders(image: dict[str, Any]) -> None:
+    for field, value in image.items():
+        if value in _PLACEHOLDERS:
+            raise ValueError(
+                f"it lacks the value of {field}: set binlog_row_image=FULL at the source, `task skip`, and take a new"
+                " snapshot at the producer"
+            )
 
 
 def _unwrapped(data: bytes) -> tuple[dict[str, Any], dict[str, Any]]:

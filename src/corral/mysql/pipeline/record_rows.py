@@ -93,6 +93,8 @@ def _reader(column: Column, schema: Mapping[str, Any]) -> Callable[[Any], Any]:
         scale = int(schema["parameters"]["scale"])
         convert = int if kind is Kind.INTEGER else _reader(column, {})
         return lambda value: convert(f"{Decimal(f'{int.from_bytes(_bytes(value), signed=True)}E{-scale}'):f}")
+    if schema.get("name", "").startswith("io.debezium.time.Nano"):
+        raise ValueError(f"the field {column.name} counts nanoseconds: use Debezium's default time.precision.mode")
     if kind is Kind.STRING:
         return _bytes if column.collation == BINARY else str.encode
     if kind is Kind.INTEGER and column.unsigned and column.type == 8:

@@ -137,7 +137,7 @@ class Replication:
         except Exception as error:
             if self._stopped.is_set():
                 return
-            if isinstance(error, ConflictError) and not self._settings.writes_records:
+            if isinstance(error, ConflictError) and not (self._settings.writes_records or self._settings.source_topics):
                 raise ConflictError(f"{error}. {_AFTER_CONFLICT}") from error
             if isinstance(error, pymysql.MySQLError) and error.args[0] in _LOG_ERRORS:
                 raise _explained(str(error.args[1])) from error

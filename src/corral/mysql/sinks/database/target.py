@@ -260,8 +260,8 @@ class Target:
 
     # Rows
 
-    def writer(self, source: Table, name: TableName) -> RowWriter:
-        """What makes statements for rows of a source table."""
+    def writer(self, source: Table, name: TableName, key: tuple[str, ...] = ()) -> RowWriter:
+        """What makes statements for rows of a source table. It finds rows by ``key``, or else by the table's own."""
         writer = self._writers.get((source, name))
         if writer is None:
             schema = self.schema(name)
@@ -269,7 +269,7 @@ class Target:
                 raise ReplicationError(f"the target has no table {name}: create it, or copy the table again")
             writer = self._writers[source, name] = RowWriter(
                 source,
-                schema,
+                replace(schema, key=key) if key else schema,
                 self._collations,
                 compares_rows=self._compares_rows,
                 hidden=self._selection.hidden_columns(
@@ -346,9 +346,8 @@ class Target:
         for start in range(0, len(rows), _COPIED_TOGETHER):
             self._add(writer.insert(rows[start : start + _COPIED_TOGETHER], keeps_existing=keeps_existing))
 
-    def put(self, source: Table, row: Row, name: TableName, *, is_deleted: bool) -> None:
+    def put(self, writer: RowWriter, row: Row, *, is_deleted: bool) -> None:
         """Write or delete a row, whether the table has its key or not. Rows of other tables may come later."""
-        writer = self.writer(source, name)
         self._set(b"foreign_key_checks", b"0")
         if is_deleted:
             statement = writer.delete(row)

@@ -8,6 +8,8 @@ from typing import Any, Final, Self
 
 MARK: Final = "\ud800"
 """Begins a string that stands for a value with an SQL type: ``DATE 2020-01-02``. No UTF-8 text has this character."""
+JSON_TABLE_SINCE: Final = (8, 0, 14)
+"""The first version of MySQL whose JSON_TABLE can read and write such values."""
 _MARKED: Final = re.compile(f'"{MARK}(?:DECIMAL ([^"]*)"|\\w+ ([^"]*"))')
 
 
@@ -18,7 +20,7 @@ class Number(str):
 
 
 class TypedJson(str):  # noqa: SLOT000 - a subclass of str cannot have slots
-    """The text that the server shows for a value with dates, times or decimals in it."""
+    """The text that the server shows for a value with dates, times, decimals or binary values in it."""
 
     marked: str
     """The text in which these have a MARK."""

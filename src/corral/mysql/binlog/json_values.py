@@ -103,7 +103,7 @@ def _container(data: bytes, start: int, *, is_large: bool, is_array: bool, depth
 
 
 def _opaque(data: bytes, at: int) -> str:
-    """A value of an SQL type, as the server shows it in JSON; dates, times and decimals with a mark."""
+    """A value of an SQL type, as the server shows it in JSON, with a mark."""
     kind = data[at]
     size, at = _length(data, at + 1)
     value = _slice(data, at, size)
@@ -115,4 +115,5 @@ def _opaque(data: bytes, at: int) -> str:
         return f'"{MARK}DATE {text[:10]}"' if kind == 10 else f'"{MARK}DATETIME {text}"'
     if kind == 11:
         return f'"{MARK}TIME {packed_time(int.from_bytes(value, "little", signed=True), 6)}"'
-    return f'"base64:type{kind}:{base64.b64encode(value).decode()}"'
+    lines = base64.encodebytes(value).decode().split()
+    return f'"{MARK}OPAQUE base64:type{kind}:' + "\\n".join(lines) + '"'

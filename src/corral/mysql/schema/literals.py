@@ -2,18 +2,12 @@
 
 from __future__ import annotations
 
-import json
-import re
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.mysql.binlog.json_documents import MARK, Number, TypedJson, parse_json
 from corral.mysql.binlog.tables import Kind
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
-
-_MAY_BE_INEXACT: Final = re.compile(r"\.\d+0\b|[\d.]{16}")
-"""Digits in JSON that a DOUBLE may not keep: zeros at the end, or more than 15."""
 
 
 def literal_writer(kind: Kind, charset: str | None) -> Callable[[Any], bytes]:
@@ -73,37 +67,6 @@ def _text(value: str | None) -> bytes:
 
 def _json(value: str | None) -> bytes:
     return b"NULL" if value is None else b"_utf8mb4'" + escaped(value.encode()) + b"'"
-
-
-def json_expression(value: str | None) -> bytes:
-    """A value for a JSON column of MySQL. Its parser reads every fraction as a DOUBLE, and not always the nearest."""
-    if value is None or not (isinstance(value, TypedJson) or _MAY_BE_INEXACT.search(value)):
-        return _json(value)
-    document = parse_json(value)
-    if isinstance(document, Number) or (isinstance(document, str) and document.startswith(MARK)):
-        return b"CAST(" + _json_member(document) + b" AS JSON)"
-    return _json_member(document) if isinstance(document, list | dict) else _json(value)
-
-
-def _json_member(value: Any) -> bytes:
-    if isinstance(value, Number):
-        # SQL reads a fraction without an exponent as a DECIMAL.
-        is_double = "e" not in value.lower() and repr(float(value)) == value
-        return value.encode() + (b"e0" if is_double else b"")
-    if isinstance(value, str) and value.startswith(MARK):
-        type_, _, text = value[1:].partition(" ")
-        if type_ == "TIME" and abs(int(text.partition(":")[0])) >= 24:
-            # MySQL changes the hours of such a value each time that it stores one in JSON.
-            return _json(text)
-        sizes = {"DATE": "", "DECIMAL": f"(65, {len(text.partition('.')[2])})"}
-        return f"CAST('{text}' AS {type_}{sizes.get(type_, '(6)')})".encode()
-    if isinstance(value, str):
-        return _json(value)
-    if isinstance(value, list):
-        return b"JSON_ARRAY(" + b", ".join(map(_json_member, value)) + b")"
-    if isinstance(value, dict):
-        return b"JSON_OBJECT(" + b", ".join(_json_member(each) for pair in value.items() for each in pair) + b")"
-    return b"CAST('" + json.dumps(value).encode() + b"' AS JSON)"
 
 
 def _bytes(value: bytes | None) -> bytes:

@@ -38,7 +38,9 @@ if TYPE_CHECKING:
 _PARSERS: Final[dict[Kind, Callable[[bytes], Any]]] = {
     **dict.fromkeys((Kind.INTEGER, Kind.BITS, Kind.YEAR, Kind.ENUM, Kind.SET), int),
     **dict.fromkeys((Kind.FLOAT, Kind.DOUBLE), float),
-    **dict.fromkeys((Kind.DATE, Kind.TIME, Kind.DATETIME, Kind.TIMESTAMP, Kind.JSON), bytes.decode),
+    **dict.fromkeys((Kind.DATE, Kind.TIME, Kind.DATETIME, Kind.TIMESTAMP), bytes.decode),
+    # MySQL 5.7 does not escape the line breaks in a long binary value.
+    Kind.JSON: lambda value: value.replace(b"\n", b"\\n").decode(),
     **dict.fromkeys((Kind.STRING, Kind.GEOMETRY, Kind.VECTOR), bytes),
     Kind.DECIMAL: lambda value: Decimal(value.decode()),
 }
@@ -379,22 +381,24 @@ class TableReader:
         )
         """The table that the rows have, as in an event."""
 
-    def read(self, rest: str | None, limit: int, *, locks: bool = False) -> list[tuple[Any, ...]]:
+    def read(
+        self, rest: str | None, limit: int, expressions: Sequence[str] = (), *, locks: bool = False
+    ) -> list[tuple[Any, ...]]:
         """The next rows in the order of the key, of those that fulfil the condition ``rest``.
 
         With ``locks``, it waits a second for the transactions that are changing them.
         """
         order = ", ".join(quoted(self._columns[index].name) for index in self._key)
         where = f" WHERE {rest}" if rest else ""
-        select = f"SELECT {self._expressions} FROM {self._name}{where} ORDER BY {order} LIMIT {limit}"
+        select = f"{self._select(expressions)}{where} ORDER BY {order} LIMIT {limit}"
         if locks:
             query(self._connection, "SET SESSION innodb_lock_wait_timeout = 1")
             select += " LOCK IN SHARE MODE"
-        return read_rows(self._connection, select, self._parsers)
+        return read_rows(self._connection, select, (*self._parsers, *[bytes] * len(expressions)))
 
-    def read_where(self, condition: str) -> list[tuple[Any, ...]]:
+    def read_where(self, condition: str, expressions: Sequence[str] = ()) -> list[tuple[Any, ...]]:
         """The rows that fulfil a condition."""
-        return self._parsed(query(self._connection, f"SELECT {self._expressions} FROM {self._name} WHERE {condition}"))
+        return self._parsed(query(self._connection, f"{self._select(expressions)} WHERE {condition}"))
 
     def read_key(self, rest: str | None, skipped: int) -> tuple[Any, ...] | None:
         """The row after ``skipped`` others, in the order of the key, of those that fulfil ``rest``."""
@@ -432,11 +436,15 @@ class TableReader:
         """All rows, some at a time. Closes the connection."""
         try:
             with self._connection.cursor(pymysql.cursors.SSCursor) as cursor:
-                cursor.execute(f"SELECT {', '.join([self._expressions, *expressions])} FROM {self._name}")
+                cursor.execute(self._select(expressions))
                 while rows := cursor.fetchmany(1000):
                     yield self._parsed(rows)
         finally:
             disconnect(self._connection)
+
+    def _select(self, expressions: Sequence[str]) -> str:
+        """The values of ``expressions`` follow those of the columns, as bytes."""
+        return f"SELECT {', '.join([self._expressions, *expressions])} FROM {self._name}"
 
     def _parsed(self, rows: Any) -> list[tuple[Any, ...]]:
         columns: list[Iterable[Any]] = list(zip(*rows, strict=True))

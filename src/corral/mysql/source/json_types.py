@@ -1,7 +1,7 @@
-"""The types inside JSON values that the snapshot has read.
+"""Reads the SQL types inside MySQL's JSON values.
 
-A SELECT gives only text, in which a date is a string and a DECIMAL is any number. So the source is asked for the types
-of those members that look like one. A row without a key cannot be found again, so its SELECT lists all types.
+A SELECT gives only text, in which a date or a binary value is a string, and a DECIMAL is any number. MySQL 8 lists the
+types in the same SELECT. MySQL 5.7 is asked afterwards, by the row's key, for each member that may have one.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import json
 import re
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.mysql.binlog.json_documents import MARK, Number, TypedJson, parse_json, write_json
+from corral.mysql.binlog.json_documents import JSON_TABLE_SINCE, MARK, Number, TypedJson, parse_json, write_json
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import ReplicationError
 from corral.mysql.findings import Finding
@@ -20,96 +20,82 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from corral.mysql.binlog.rows import Row
-    from corral.mysql.binlog.tables import Table
     from corral.mysql.schema.selection import Selection
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.source.database import Source, TableReader
 
-_DATE_OR_TIME: Final = "[0-9]{4}-[0-9]{2}-[0-9]{2}( [0-9:]{8}[.][0-9]{6})?|-?[0-9]+:[0-9]{2}:[0-9]{2}[.][0-9]{6}"
-_MAY_HAVE_TYPES: Final = re.compile(f'"({_DATE_OR_TIME})"|(^|[ [])-?[0-9]+[.][0-9]')
-"""In a syntax that MySQL 5.7 reads, too."""
-_MAY_BE_DATE: Final = re.compile(_DATE_OR_TIME)
-_TYPES: Final = {"DATE": "DATE", "TIME": "TIME", "DATETIME": "DATETIME", "TIMESTAMP": "DATETIME", "DECIMAL": "DECIMAL"}
-_ROWS_PER_QUERY: Final = 200
-
-
-def with_json_types(source: Source, reader: TableReader, rows: list[Row]) -> list[Row]:
-    """The rows with TypedJson where that is needed. The table must have a key."""
-    for index, column in enumerate(reader.table.columns):
-        if column.kind is not Kind.JSON:
-            continue
-        numbers = [number for number, row in enumerate(rows) if _MAY_HAVE_TYPES.search(row[index] or "")]
-        for start in range(0, len(numbers), _ROWS_PER_QUERY):
-            _add_types(source, reader, rows, index, numbers[start : start + _ROWS_PER_QUERY])
-    return rows
-
-
-def _add_types(source: Source, reader: TableReader, rows: list[Row], index: int, numbers: list[int]) -> None:
-    column, table = quoted(str(reader.table.columns[index].name)), quoted(reader.table.schema, reader.table.name)
-    roots = {number: [parse_json(rows[number][index])] for number in numbers}
-    members = {number: list(_candidates(root, 0, "$")) for number, root in roots.items()}
-    selects = []
-    for number, found in members.items():
-        types = "".join(f", IFNULL(JSON_TYPE(JSON_EXTRACT({column}, {text_literal(path)})), '')" for *_, path in found)
-        selects.append(f"SELECT CONCAT_WS(',', {number}{types}) FROM {table} WHERE {reader.is_row(rows[number])}")
-    # A row that has changed meanwhile comes from the binlog.
-    for (text,) in source.query(" UNION ALL ".join(selects)):
-        first, *names = text.decode().split(",")
-        number = int(first)
-        typed = [_mark(parent, key, name) for (parent, key, _), name in zip(members[number], names, strict=True)]
-        if any(typed):
-            row = rows[number]
-            rows[number] = (*row[:index], TypedJson(write_json(roots[number][0])), *row[index + 1 :])
-
-
-def _mark(parent: Any, key: int | str, name: str) -> bool:
-    """Give a member its type, if it looks like a value of that type."""
-    value = parent[key]
-    is_number = isinstance(value, Number) or type(value) is int
-    fits = is_number if name == "DECIMAL" else name in _TYPES and bool(_MAY_BE_DATE.fullmatch(str(value)))
-    if fits:
-        parent[key] = f"{MARK}{_TYPES[name]} {value}"
-    return fits
+_TYPED_STRING: Final = (
+    '[0-9]{4}-[0-9]{2}-[0-9]{2}( [0-9:]{8}[.][0-9]{6})?|-?[0-9]+:[0-9]{2}:[0-9]{2}[.][0-9]{6}|base64:type[0-9]+:[^"]*'
+)
+"""How dates, times and binary values are shown, in a syntax that MySQL 5.7 reads, too."""
+_MAY_BE_TYPED: Final = re.compile(_TYPED_STRING)
+_FRACTION: Final = "(^|[ [])-?[0-9]+[.][0-9]"
+_TYPES: Final = {
+    **{name: name for name in ("DATE", "TIME", "DATETIME", "DECIMAL")},
+    "TIMESTAMP": "DATETIME",
+    **dict.fromkeys(("BLOB", "BIT", "OPAQUE"), "OPAQUE"),
+}
+"""The mark for each result of JSON_TYPE that needs one."""
+_MEMBERS_PER_QUERY: Final = 2000
 
 
 def can_list_types(source: Source) -> bool:
-    """MySQL 5.7 lacks JSON_TABLE."""
-    return source.server.number >= (8, 0, 14)
+    """Whether a server can give the types with the rows."""
+    return not source.server.is_mariadb and source.server.number >= JSON_TABLE_SINCE
 
 
-def check_json_types(source: Source, schema: TableSchema, selection: Selection) -> Iterator[Finding]:
-    """Whether the snapshot of a table could lose types. That may read the whole table."""
-    if schema.key or can_list_types(source):
-        return
-    columns = [column.name for column in schema.columns if column.kind is Kind.JSON and not column.is_generated]
-    for column in sorted(set(columns) - selection.hidden_columns(schema.name, columns)):
-        condition = f"CAST({quoted(column)} AS CHAR) REGEXP {text_literal(_MAY_HAVE_TYPES.pattern)}"
-        if source.query(f"SELECT 1 FROM {quoted(*schema.name)} WHERE {condition} LIMIT 1"):
-            yield Finding(
-                True,
-                f"{schema.name}.{column} may have dates or decimals inside JSON, whose types MySQL 5.7 cannot tell in a"
-                " table without a key",
-                "add a primary key, hide the column, or exclude the table",
-            )
-
-
-def types_expression(column: str) -> str:
+def _listed(column: str) -> str:
     """SQL for MySQL 8 that gives the number and the type of each member of a JSON column that needs its type."""
     members = f"JSON_EXTRACT(JSON_ARRAY({quoted(column)}), '$**[*]', '$**.*')"
     types = ", ".join(f"'{name}'" for name in _TYPES)
     return (
-        f"(SELECT JSON_OBJECTAGG(`#n`, JSON_TYPE(`#v`)) FROM JSON_TABLE({members}, '$[*]'"
-        f" COLUMNS (`#n` FOR ORDINALITY, `#v` JSON PATH '$')) AS `#members` WHERE JSON_TYPE(`#v`) IN ({types}))"
+        "(SELECT JSON_OBJECTAGG(`#n`, REPLACE(JSON_TYPE(`#v`), 'TIMESTAMP', 'DATETIME'))"
+        f" FROM JSON_TABLE({members}, '$[*]' COLUMNS (`#n` FOR ORDINALITY, `#v` JSON PATH '$')) AS `#members`"
+        f" WHERE JSON_TYPE(`#v`) IN ({types}))"
     )
 
 
-def with_listed_types(table: Table, columns: list[str], rows: list[Row]) -> list[Row]:
-    """As :func:`with_json_types`, for rows that end with a :func:`types_expression` for each of these columns."""
-    indexes = [index for index, column in enumerate(table.columns) if column.name in columns]
-    result = []
-    for row in rows:
-        values = list(row[: -len(indexes)])
-        for index, listed in zip(indexes, row[-len(indexes) :], strict=True):
+def _if_needed(column: str) -> str:
+    """As :func:`_listed`, which costs ten times the rest, but not for values that are equal to their text.
+
+    A DECIMAL is equal to its text, but has a fraction, or takes more room than the integer.
+    """
+    name = quoted(column)
+    text = f"CAST({name} AS CHAR CHARACTER SET utf8mb4)"
+    parsed = f"CAST({text} AS JSON)"
+    return (
+        f"IF({text} REGEXP '[0-9][.][0-9]' OR {name} <> {parsed}"
+        f" OR JSON_STORAGE_SIZE({name}) <> JSON_STORAGE_SIZE({parsed}), {_listed(column)}, NULL)"
+    )
+
+
+class JsonTypes:
+    """Makes TypedJson of the values of a table that need it. Read the rows with :attr:`expressions`."""
+
+    def __init__(self, source: Source, schema: TableSchema, *, is_quick: bool = False) -> None:
+        """``is_quick`` can miss a DECIMAL without a fraction, if unsigned integers beside it save as much room."""
+        self._source = source
+        self._schema = schema
+        self.columns = _documents(schema)
+        express = _if_needed if is_quick else _listed
+        self.expressions = list(map(express, self.columns)) if can_list_types(source) else []
+
+    def read_where(self, reader: TableReader, condition: str) -> list[Row]:
+        """The rows that fulfil a condition, with types."""
+        return self.add(reader, reader.read_where(condition, self.expressions))
+
+    def add(self, reader: TableReader, rows: list[Row]) -> list[Row]:
+        """The rows with types, and without the values of the expressions."""
+        indexes = [index for index, column in enumerate(reader.table.columns) if column.name in self.columns]
+        if self.expressions:
+            return [self._with_listed(row, indexes) for row in rows]
+        for index in indexes if self._schema.key else ():
+            self._ask(reader, rows, index)
+        return rows
+
+    def _with_listed(self, row: Row, indexes: list[int]) -> Row:
+        values, lists = row[: -len(indexes)], row[-len(indexes) :]
+        for index, listed in zip(indexes, lists, strict=True):
             if listed is None:
                 continue
             root = [parse_json(values[index])]
@@ -120,11 +106,79 @@ def with_listed_types(table: Table, columns: list[str], rows: list[Row]) -> list
             ]
             if not all(_mark(*members[int(number) - 1], name) for number, name in json.loads(listed).items()):
                 raise ReplicationError(
-                    f"the types inside a JSON value of {table.schema}.{table.name} cannot be read: add a primary key"
+                    f"the types inside a JSON value of {self._schema.name} cannot be read: hide the column"
                 )
-            values[index] = TypedJson(write_json(root[0]))
-        result.append(tuple(values))
-    return result
+            values = (*values[:index], TypedJson(write_json(root[0])), *values[index + 1 :])
+        return values
+
+    def _ask(self, reader: TableReader, rows: list[Row], index: int) -> None:
+        column, table = quoted(str(reader.table.columns[index].name)), quoted(*self._schema.name)
+        roots = {number: [parse_json(row[index])] for number, row in enumerate(rows) if row[index] is not None}
+        members = {number: list(_candidates(root, 0, "$")) for number, root in roots.items()}
+        for numbers in _in_groups({number: len(found) for number, found in members.items() if found}):
+            selects = []
+            for number in numbers:
+                paths = (text_literal(path) for *_, path in members[number])
+                types = "".join(f", IFNULL(JSON_TYPE(JSON_EXTRACT({column}, {path})), '')" for path in paths)
+                where = reader.is_row(rows[number])
+                selects.append(f"SELECT CONCAT_WS(',', {number}{types}) FROM {table} WHERE {where}")
+            # A row that has changed meanwhile comes from the binlog.
+            for (text,) in self._source.query(" UNION ALL ".join(selects)):
+                first, *names = text.decode().split(",")
+                number = int(first)
+                found = zip(members[number], names, strict=True)
+                if sum(_mark(parent, key, name) for (parent, key, _), name in found):
+                    row = rows[number]
+                    rows[number] = (*row[:index], TypedJson(write_json(roots[number][0])), *row[index + 1 :])
+
+
+def _documents(schema: TableSchema) -> list[str]:
+    return [column.name for column in schema.columns if column.kind is Kind.JSON and not column.is_generated]
+
+
+def _in_groups(counts: dict[int, int]) -> Iterator[list[int]]:
+    """The numbers of the rows for each query. A row costs about as much as ten members."""
+    group: list[int] = []
+    total = 0
+    for number, count in counts.items():
+        if group and total + count > _MEMBERS_PER_QUERY:
+            yield group
+            group, total = [], 0
+        group.append(number)
+        total += count + 10
+    if group:
+        yield group
+
+
+def _mark(parent: Any, key: int | str, name: str) -> bool:
+    """Give a member its type, if it looks like a value of that type."""
+    value = parent[key]
+    if name == "DOUBLE" and type(value) is int:
+        # MySQL 5.7 shows 2.0 as 2.
+        parent[key] = Number(f"{value}.0")
+        return True
+    is_number = isinstance(value, Number) or type(value) is int
+    fits = is_number if name == "DECIMAL" else name in _TYPES and bool(_MAY_BE_TYPED.fullmatch(str(value)))
+    if fits:
+        parent[key] = f"{MARK}{_TYPES[name]} {value}"
+    return fits
+
+
+def check_json_types(source: Source, schema: TableSchema, selection: Selection) -> Iterator[Finding]:
+    """Whether the snapshot of a table could lose types. That may read the whole table."""
+    if schema.key or can_list_types(source):
+        return
+    columns = _documents(schema)
+    pattern = text_literal(f'"({_TYPED_STRING})"|{_FRACTION}')
+    for column in sorted(set(columns) - selection.hidden_columns(schema.name, columns)):
+        condition = f"CAST({quoted(column)} AS CHAR) REGEXP {pattern}"
+        is_lossy = bool(source.query(f"SELECT 1 FROM {quoted(*schema.name)} WHERE {condition} LIMIT 1"))
+        yield Finding(
+            is_lossy,
+            f"MySQL 5.7 cannot tell the types inside JSON in a table without a key, and {schema.name}.{column} "
+            + ("may have dates, decimals or binary values" if is_lossy else "gets integers for all whole numbers"),
+            "add a primary key, hide the column, or exclude the table",
+        )
 
 
 def _containers(value: Any) -> Iterator[Any]:
@@ -136,7 +190,7 @@ def _containers(value: Any) -> Iterator[Any]:
 
 
 def _candidates(parent: Any, key: int | str, path: str) -> Iterator[tuple[Any, int | str, str]]:
-    """The members at or below ``parent[key]`` that look like a date, a time or a DECIMAL."""
+    """The members at or below ``parent[key]`` that may have an SQL type."""
     value = parent[key]
     if isinstance(value, list):
         for index in range(len(value)):
@@ -144,5 +198,5 @@ def _candidates(parent: Any, key: int | str, path: str) -> Iterator[tuple[Any, i
     elif isinstance(value, dict):
         for name in value:
             yield from _candidates(value, name, f"{path}.{write_json(name)}")
-    elif isinstance(value, Number) or (isinstance(value, str) and _MAY_BE_DATE.fullmatch(value)):
+    elif type(value) in (Number, int) or (isinstance(value, str) and _MAY_BE_TYPED.fullmatch(value)):
         yield parent, key, path

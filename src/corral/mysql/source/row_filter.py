@@ -16,7 +16,8 @@ from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import ReplicationError
 from corral.mysql.findings import raise_for_errors
-from corral.mysql.schema.literals import json_expression, literal_writer
+from corral.mysql.schema.json_expressions import JsonWriter
+from corral.mysql.schema.literals import literal_writer
 from corral.mysql.schema.statement_tokens import names_in, read_tokens
 from corral.mysql.servers import quoted, text_literal
 from corral.mysql.source.filter_types import check_column_uses
@@ -163,7 +164,8 @@ class RowFilter:
         """The function that writes a value with the type of its column. NULL needs the type, too."""
         if column.kind in (Kind.STRING, Kind.ENUM, Kind.SET):
             return self._text_writer(column)
-        write = json_expression if column.kind is Kind.JSON else literal_writer(column.kind, None)
+        is_json = column.kind is Kind.JSON
+        write = JsonWriter(self._source.server.number) if is_json else literal_writer(column.kind, None)
         cast = _CASTS.get(Kind.DATETIME if column.kind is Kind.TIMESTAMP else column.kind)
         if cast is None:
             return write

@@ -26,13 +26,7 @@ import pymysql
 
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.findings import raise_for_errors
-from corral.mysql.source.json_types import (
-    can_list_types,
-    check_json_types,
-    types_expression,
-    with_json_types,
-    with_listed_types,
-)
+from corral.mysql.source.json_types import JsonTypes, check_json_types
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator
@@ -137,7 +131,7 @@ class Snapshot:
         self.unchunked: set[TableName] = set()
         """Tables that are read whole although they have a key."""
         self.reads_json_types = False
-        """Whether the sink can store the dates and decimals inside JSON with their types."""
+        """Whether the sink can store the SQL types inside JSON."""
         self._step: SnapshotStep | _Missing | None = None
         self._order: list[TableName] = []
         self._limit = _FIRST_ROWS
@@ -241,15 +235,11 @@ class Snapshot:
             log.warning("%s has no key, so its snapshot is one step that cannot be resumed", name)
         if self.reads_json_types:
             raise_for_errors(check_json_types(self._source, schema, self._selection))
-        lists_types = self.reads_json_types and not schema.key and can_list_types(self._source)
-        columns = schema.columns if lists_types else ()
-        documents = [column.name for column in columns if column.kind is Kind.JSON and not column.is_generated]
-        types = list(map(types_expression, documents))
-        end, reader, batches = self._source.read_whole(schema, types, with_generated=self._for_records)
+        types = JsonTypes(self._source, schema, is_quick=True) if self.reads_json_types else None
+        expressions = types.expressions if types else ()
+        end, reader, batches = self._source.read_whole(schema, expressions, with_generated=self._for_records)
         if types:
-            batches = (with_listed_types(reader.table, documents, rows) for rows in batches)
-        elif self.reads_json_types and schema.key:
-            batches = (with_json_types(self._source, reader, rows) for rows in batches)
+            batches = (types.add(reader, rows) for rows in batches)
         return SnapshotStep(name, end, TableState(Phase.DONE), definition, self._table(schema, reader), batches)
 
     def _is_chunked(self, schema: TableSchema) -> bool:
@@ -269,9 +259,10 @@ class Snapshot:
             reader = self._source.reader(schema if needs_values else _as_text(schema), with_generated=self._for_records)
             self._reader = schema, reader, self._table(schema, reader)
         _, reader, table = self._reader
-        rows = reader.read(self.pending[schema.name].rest, self._limit, locks=locks)
-        if self.reads_json_types:
-            rows = with_json_types(self._source, reader, rows)
+        types = JsonTypes(self._source, schema, is_quick=True) if self.reads_json_types else None
+        rows = reader.read(self.pending[schema.name].rest, self._limit, types.expressions if types else (), locks=locks)
+        if types:
+            rows = types.add(reader, rows)
         end = self._source.log_end()
         is_last = len(rows) < self._limit
         result = TableState(Phase.DONE) if is_last else TableState(Phase.COPYING, reader.rest_after(rows[-1]))

@@ -8,12 +8,14 @@ from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final
 
+from corral.mysql.binlog.json_documents import TypedJson
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.selection import Selection
 from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.servers import quoted
 from corral.mysql.source.database import Source
+from corral.mysql.source.json_types import JsonTypes, can_list_types
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -83,13 +85,15 @@ def compare(
         target.close()
 
 
-def _read_document(text: str | bytes) -> list[Any]:
+def _read_document(text: str | bytes, *, has_types: bool) -> list[Any]:
     """A JSON value for comparisons. Without the wrappers, null would equal SQL's NULL, and true would equal 1."""
 
-    def read_number(digits: str) -> tuple[Decimal]:
-        return (Decimal(digits),)
+    def read_number(digits: str) -> tuple[Decimal, bool]:
+        return Decimal(digits), has_types and digits.lstrip("-").isdigit()
 
-    return [json.loads(text, parse_int=read_number, parse_float=read_number)]
+    return [
+        json.loads(text.marked if isinstance(text, TypedJson) else text, parse_int=read_number, parse_float=read_number)
+    ]
 
 
 class _Side:
@@ -103,6 +107,8 @@ class _Side:
         documents: set[str],
         converted: set[str],
         selection: Selection | None = None,
+        *,
+        has_types: bool,
     ) -> None:
         """One of the two tables.
 
@@ -113,6 +119,7 @@ class _Side:
             documents: the columns that are JSON here or on the other side.
             converted: the columns that have another character set on the other side. They are compared in UTF-8.
             selection: at the source: which rows are copied.
+            has_types: whether both sides keep SQL types inside JSON.
         """
         self._server = server
         self._schema = schema
@@ -121,20 +128,24 @@ class _Side:
         self._old_names = {new.lower(): old for old, new in names.items()}
         self.reader = server.reader(schema)
         self._documents = documents
+        self._types = JsonTypes(server, schema) if has_types else None
         self._converted = {each.name: str(each.charset) for each in schema.columns if each.name in converted}
         in_utf8 = tuple(replace(each, charset="utf8mb4") if each.name in converted else each for each in schema.columns)
         self._keys = server.reader(replace(schema, columns=in_utf8))
 
     def read(self, condition: str) -> list[tuple[Any, ...]]:
         """Rows with JSON by its value, because MariaDB keeps it as the text that was written."""
-        rows = self.reader.read_where(self._where(condition))
+        where, types = self._where(condition), self._types
+        rows = self.reader.read_where(where) if types is None else types.read_where(self.reader, where)
         if self._converted:
             rows = list(map(self._in_utf8, rows))
         if not self._documents:
             return rows
         return [
             tuple(
-                _read_document(value) if value is not None and column.name in self._documents else value
+                _read_document(value, has_types=types is not None)
+                if value is not None and column.name in self._documents
+                else value
                 for column, value in zip(self.reader.table.columns, row, strict=True)
             )
             for row in rows
@@ -163,6 +174,7 @@ class _Side:
                 name = f"CONVERT({name} USING utf8mb4)"
             text = _EXACT.get(column.kind, "{}").format(name)
             columns.append(f"IFNULL({text}, 'NULL')")
+        columns += [f"IFNULL({each}, 'NULL')" for each in (self._types.expressions if self._types else ())]
         digest = f"CONV(LEFT(SHA2(CONCAT_WS(',', {', '.join(columns)}), 256), 16), 16, 10)"
         rows = self._server.query(
             # Not BIT_XOR: without a key, rows can be there twice.
@@ -238,14 +250,16 @@ class _Comparison:
         at_source, at_target = (
             ({pair[side].name for pair in documents}, {pair[side].name for pair in converted}) for side in (0, 1)
         )
+        has_types = bool(documents) and all(ours.kind is theirs.kind for ours, theirs in documents)
+        sums_have_types = has_types and all(map(can_list_types, self._servers))
         own, *self._sharing = (
-            _Side(self._servers[0], replace(first, name=name), {}, *at_source, self._selection)
+            _Side(self._servers[0], replace(first, name=name), {}, *at_source, self._selection, has_types=has_types)
             for name in (result.name, *self._servers[0].sharing(self._selection, result.name))
         )
-        sides = (own, _Side(self._servers[1], second, names, *at_target))
+        sides = (own, _Side(self._servers[1], second, names, *at_target, has_types=has_types))
         if first.key:
-            self._look_again(sides, self._find(sides), patience_s)
-        elif documents:
+            self._look_again(sides, self._find(sides, reads_all=has_types and not sums_have_types), patience_s)
+        elif documents and not sums_have_types:
             result.problem = "it has no key by which rows with JSON could be compared"
         else:
             self._compare_whole(sides, patience_s)
@@ -279,8 +293,8 @@ class _Comparison:
             " It has no key by which they could be named"
         )
 
-    def _find(self, sides: tuple[_Side, _Side]) -> dict[str, None]:
-        """The keys of rows that may differ."""
+    def _find(self, sides: tuple[_Side, _Side], *, reads_all: bool) -> dict[str, None]:
+        """The keys of rows that may differ. ``reads_all``: equal checksums do not prove that rows are the same."""
         suspects: dict[str, None] = {}
         rest: str | None = None
         reader = sides[0].reader
@@ -292,7 +306,7 @@ class _Comparison:
             sums = self._sums(sides, where)
             self._result.rows += sums[0][0]
             self._report(self._result.name, self._result.rows)
-            if sums[0] != sums[1]:
+            if reads_all or sums[0] != sums[1]:
                 rows = self._read(sides, where)
                 keys = {**rows[0], **rows[1]}
                 suspects |= {key: None for key in keys if rows[0].get(key) != rows[1].get(key)}

@@ -11,7 +11,7 @@ from corral.mysql.errors import ConflictError, ReplicationError
 from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.sinks.database.target import Target
 from corral.mysql.source.database import Source
-from corral.mysql.source.json_types import with_json_types
+from corral.mysql.source.json_types import JsonTypes
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -37,6 +37,8 @@ class Repair:
         self._settings = settings
         self._patience_s = patience_s
         self._source = Source(settings.source)
+        self._types: JsonTypes | None = None
+        """Of the table that is being corrected."""
         try:
             self._target = Target(
                 settings.target,
@@ -63,6 +65,7 @@ class Repair:
         if schema is None:
             return 0
         reader = self._source.reader(schema)
+        self._types = None if self._target.server.is_mariadb else JsonTypes(self._source, schema)
         conditions = [*result.added, *result.changed, *result.missing]
         wanted = {condition: self._read(result, reader, condition) for condition in conditions}
         self._wait_for_task()
@@ -77,8 +80,8 @@ class Repair:
         return count + (self._correct_rows(result, reader, colliding) if colliding else 0)
 
     def _read(self, result: TableResult, reader: TableReader, condition: str) -> list[Any]:
-        rows = reader.read_where(self._settings.selection.restricted(result.name, condition))
-        return rows if self._target.server.is_mariadb else with_json_types(self._source, reader, rows)
+        where = self._settings.selection.restricted(result.name, condition)
+        return reader.read_where(where) if self._types is None else self._types.read_where(reader, where)
 
     def _wait_for_task(self) -> None:
         """Wait until the task has applied what the source has done up to now."""
@@ -118,7 +121,9 @@ class Repair:
         current = {each: target.read_locked(writer, with_other_names(each, names)) for each in wanted}
         # From here on the task cannot change the rows. What the source does to them later comes after this.
         due = [each for each, rows in wanted.items() if self._read(result, reader, each) == rows]
-        replaced = [each for each in due if len(wanted) > 1 or not (wanted[each] and current[each])]
+        # MySQL leaves out an UPDATE of JSON to an equal value, such as from 1.5 to 1.50.
+        has_json = self._types is not None and bool(self._types.columns)
+        replaced = [each for each in due if has_json or len(wanted) > 1 or not (wanted[each] and current[each])]
         for each in replaced:
             for row in current[each]:
                 target.run_alone(writer.delete_by_key(row))

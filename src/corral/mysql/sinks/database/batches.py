@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 import pymysql
 
 from corral.mysql.errors import ConflictError, ReplicationError
+from corral.mysql.schema.json_expressions import SUBQUERY
 from corral.mysql.sinks.database.row_statements import COLLISION, RowStatement
 
 if TYPE_CHECKING:
@@ -17,6 +18,7 @@ BEGIN: Final = (b"BEGIN", b"SET SESSION wait_timeout = 40")
 """A process that stands still would hold its locks for hours. So the server ends the connection."""
 COMMIT: Final = (b"COMMIT", b"SET SESSION wait_timeout = 86400")
 _TOO_LARGE: Final = 1153
+_MAX_SUBQUERIES: Final = 100
 
 
 def run_batch(connection: Any, statements: Sequence[RowStatement | bytes]) -> int:
@@ -26,10 +28,15 @@ def run_batch(connection: Any, statements: Sequence[RowStatement | bytes]) -> in
     """
     texts = [each if isinstance(each, bytes) else each.text for each in statements]
     text = b";".join(texts)
-    if len(text) >= connection.max_allowed_packet:
-        first, second = _halves(statements, len(text), connection.max_allowed_packet)
-        run_batch(connection, first)
-        return run_batch(connection, second)
+    size, limit = len(text), connection.max_allowed_packet
+    if (size >= limit or text.count(SUBQUERY) > _MAX_SUBQUERIES) and (halves := _halves(statements)):
+        run_batch(connection, halves[0])
+        return run_batch(connection, halves[1])
+    if size >= limit:
+        # The server would only close the connection.
+        raise pymysql.OperationalError(
+            _TOO_LARGE, f"a change of {size} bytes is larger than max_allowed_packet of the target, which is {limit}"
+        )
     done = met = 0
     try:
         for done, statement in enumerate(statements):
@@ -52,17 +59,15 @@ def run_batch(connection: Any, statements: Sequence[RowStatement | bytes]) -> in
 
 
 def _halves(
-    statements: Sequence[RowStatement | bytes], size: int, limit: int
-) -> tuple[Sequence[RowStatement | bytes], Sequence[RowStatement | bytes]]:
-    """Two parts of what is too large for the server, which would only close the connection."""
+    statements: Sequence[RowStatement | bytes],
+) -> tuple[Sequence[RowStatement | bytes], Sequence[RowStatement | bytes]] | None:
+    """Two parts that do the same; None for a single change."""
     if len(statements) > 1:
         middle = len(statements) // 2
         return statements[:middle], statements[middle:]
     (statement,) = statements
     if isinstance(statement, bytes) or statement.separator is None or len(statement.rows) < 2:
-        raise pymysql.OperationalError(
-            _TOO_LARGE, f"a change of {size} bytes is larger than max_allowed_packet of the target, which is {limit}"
-        )
+        return None
     middle = len(statement.rows) // 2
     return [replace(statement, rows=statement.rows[:middle])], [replace(statement, rows=statement.rows[middle:])]
 

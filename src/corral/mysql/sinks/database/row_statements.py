@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import ReplicationError
-from corral.mysql.schema.literals import column_literals, json_expression, literal_writer
+from corral.mysql.schema.json_expressions import JsonWriter
+from corral.mysql.schema.literals import column_literals, literal_writer
 from corral.mysql.schema.tables import is_hash_column
 from corral.mysql.servers import quoted
 
@@ -81,6 +82,7 @@ class RowWriter:
             is enough.
         hidden: columns whose values are not copied.
         names: the names of columns at the target, if they are others, by those of the source in small letters.
+        version: that of the target's server.
     """
 
     def __init__(
@@ -92,6 +94,7 @@ class RowWriter:
         compares_rows: bool = False,
         hidden: frozenset[str] = frozenset(),
         names: Mapping[str, str] | None = None,
+        version: tuple[int, int, int] = (0, 0, 0),
     ) -> None:
         self._names = names or {}
         self._name = quoted(*target.name).encode()
@@ -116,7 +119,7 @@ class RowWriter:
                 continue
             writer = literal_writer(column.kind, _charset(column, other, collations))
             if column.kind is other.kind is Kind.JSON:
-                writer = json_expression
+                writer = JsonWriter(version, f"{source.schema}.{source.name}.{column.name}")
             # A generated column is not written, but may identify the row.
             by_name[name] = _Field(index, quoted(name).encode(), writer, other, column.kind)
             if not other.is_generated:
@@ -291,13 +294,14 @@ def _charset(column: Column, target: TableColumn, collations: Mapping[int, tuple
 
 def _same(each: _Field, value: Any) -> bytes:
     """Compare a column by its bytes: with most collations 'a' equals 'A'."""
-    literal = each.write(value)
+    # A row can be found although it could not be written.
+    literal = (replace(each.write, column=None) if isinstance(each.write, JsonWriter) else each.write)(value)
     if value is None:
         return each.name + b" IS NULL"
     if each.column.kind is Kind.STRING and each.column.charset is not None:
         return b"CAST(" + each.name + b" AS BINARY) = CAST(" + literal + b" AS BINARY)"
     if each.column.kind is Kind.JSON:
-        # By its text, too: the snapshot of a table without a key writes dates as strings.
+        # By its text, too: older versions wrote dates and binary values as strings.
         document = b"CAST(%s AS JSON)" % literal
         return b"(%s = %s OR CAST(%s AS BINARY) = CAST(%s AS BINARY))" % (each.name, document, each.name, document)
     if each.column.kind in (Kind.GEOMETRY, Kind.VECTOR):

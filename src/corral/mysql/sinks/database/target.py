@@ -276,6 +276,7 @@ class Target:
                     TableName(source.schema, source.name), [str(column.name) for column in source.columns]
                 ),
                 names=self._selection.column_names(TableName(source.schema, source.name)),
+                version=self.server.number,
             )
         return writer
 

@@ -1,0 +1,152 @@
+"""The SQL types inside MySQL's JSON values, which their text does not show."""
+
+from __future__ import annotations
+
+import json
+import random
+from contextlib import closing
+
+import pytest
+
+from corral.mysql.errors import ReplicationError
+from corral.mysql.verify.comparison import compare
+from corral.mysql.verify.repair import Repair
+from tests.support.interop.databases import Database
+from tests.support.interop.replicated import LIMIT_S, Task
+
+COLUMNS = {
+    "BIT(1)": "1",
+    "BIT(20)": "5",
+    "BIT(64)": "~0",
+    "VARBINARY(200)": "REPEAT(X'ff', 150)",
+    "VARBINARY(1)": "''",
+    "BLOB": "X'0027'",
+    "MEDIUMBLOB": "X'ff'",
+    "LONGBLOB": "REPEAT('x', 57)",
+    "DATE": "'2020-02-31'",
+    "DATETIME(3)": "'0000-00-00'",
+    "TIMESTAMP NULL": "'2020-01-02 03:04:05'",
+    "TIME": "'-31:00:00'",
+    "TIME(2)": "'100:00:00.5'",
+    "TIME(6)": "'-630:59:59'",
+    "DECIMAL(9)": "7",
+    "DECIMAL(8, 2)": "-1.25",
+    "DECIMAL(30)": "123456789012345678901234567890",
+    "DECIMAL(40, 30)": "9.9",
+    "DOUBLE": "2",
+    "DOUBLE NULL": "0.00001",
+    "FLOAT": "0.1",
+    "BIGINT UNSIGNED": "~0",
+    "BIGINT": "-7",
+    "TEXT": "'2020-01-02'",
+    "TINYTEXT": "'base64:type16:AQ=='",
+}
+SAME = {"UNSIGNED INTEGER": "INTEGER", "TIMESTAMP": "DATETIME"}
+
+
+@pytest.fixture(scope="module", params=[("mysql-9", "mysql-8.0"), ("mysql-5.7", "mysql-5.7")], ids="-to-".join)
+def pair(request, tmp_path_factory):
+    directory = tmp_path_factory.mktemp("pair")
+    source, target = request.param
+    with Database(source, directory / "source", 7) as first, Database(target, directory / "target", 8) as second:
+        yield first, second
+
+
+def draw(chance, columns, path="$", depth=3):
+    """An expression for a document, and the paths of its scalars."""
+    if not depth or chance.random() < 0.3:
+        double = f"{chance.uniform(-9, 9):.{chance.randrange(17)}f}e{chance.randrange(-300, 300)}"
+        return chance.choice([*columns, double, double, "NULL", "TRUE", "'ü'"]), [path]
+    names = chance.sample(["a", "bb", "c d", "ü", "Z"], chance.randrange(4))
+    if chance.random() < 0.5:
+        members = [draw(chance, columns, f"{path}[{index}]", depth - 1) for index in range(len(names))]
+        text = f"JSON_ARRAY({', '.join(each for each, _ in members)})"
+    else:
+        members = [draw(chance, columns, f'{path}."{name}"', depth - 1) for name in names]
+        pairs = (f"'{name}', {each}" for name, (each, _) in zip(names, members, strict=True))
+        text = f"JSON_OBJECT({', '.join(pairs)})"
+    return text, [each for _, paths in members for each in paths] or [path]
+
+
+def shown(database, table, paths):
+    """The text of each document, and the types of its scalars."""
+    selects = []
+    for number, found in enumerate(paths):
+        types = ", ".join(f"JSON_TYPE(JSON_EXTRACT(d, '{path}'))" for path in found)
+        selects.append(f"SELECT id, CAST(d AS CHAR), JSON_ARRAY({types}) FROM {table} WHERE id = {number}")
+    rows = database.run(" UNION ALL ".join(selects))
+    return [(number, text, [SAME.get(name, name) for name in json.loads(types)]) for number, text, types in rows]
+
+
+def differences(task):
+    return [result for result in compare(task.settings, 0.2, lambda table, rows: None) if not result.is_same]
+
+
+def test_types_are_copied_compared_and_repaired(pair):
+    source, target = pair
+    is_old = source.kind == "mysql-5.7"
+    columns = COLUMNS | ({} if target.kind == "mysql-5.7" else {"BINARY(3)": "X'ff01'"})
+    names = [f"c{index}" for index in range(len(columns))]
+    chance = random.Random(1)
+    documents = [(name, ["$"]) for name in names] + [draw(chance, names) for _ in range(150)]
+    paths = [found for _, found in documents]
+
+    def inserts(table):
+        values = (f"JSON_EXTRACT(JSON_ARRAY({text}), '$[0]')" for text, _ in documents)
+        return [f"INSERT INTO {table} SELECT {number}, {value} FROM other.v" for number, value in enumerate(values)]
+
+    tables = ["copied", "followed", *([] if is_old else ["without_key"])]
+    source.run(
+        "SET sql_mode = 'ALLOW_INVALID_DATES'",
+        "CREATE DATABASE other",
+        f"CREATE TABLE other.v ({', '.join(map(' '.join, zip(names, columns, strict=True)))})",
+        f"INSERT INTO other.v VALUES ({', '.join(columns.values())})",
+        "CREATE DATABASE typed",
+        "USE typed",
+        *(f"CREATE TABLE {table} (id INT {'PRIMARY KEY' * (table != 'without_key')}, d JSON)" for table in tables),
+        *(statement for table in tables if table != "followed" for statement in inserts(table)),
+    )
+
+    def check():
+        for table in tables:
+            assert shown(target, f"typed.{table}", paths) == shown(source, f"typed.{table}", paths)
+        assert differences(task) == []
+
+    with Task(source, target, "typed", include=("typed",)) as task:
+        task.catch_up()
+        moved = (f"UPDATE {table} SET id = -1 - id" for table in tables[2:] for _ in range(2))
+        source.run("SET sql_mode = 'ALLOW_INVALID_DATES'", "USE typed", *inserts("followed"), *moved)
+        task.catch_up()
+        check()
+
+        # The values that their texts give, as older versions have written them.
+        lossy = [
+            index for index, type_ in enumerate(columns) if type_ in ("BLOB", "DATE", "DECIMAL(9)", "DECIMAL(8, 2)")
+        ]
+        for table in tables:
+            where = f"WHERE id IN {tuple(lossy)}"
+            texts = target.run(f"SELECT id, CAST(d AS CHAR) FROM typed.{table} {where}")
+            target.run(
+                f"DELETE FROM typed.{table} {where}",
+                f"INSERT INTO typed.{table} VALUES {', '.join(map(str, texts))}",
+            )
+        found = differences(task)
+        assert [result.name.table for result in found] == tables
+        with closing(Repair(task.settings, LIMIT_S)) as repair:
+            for result in found[:2]:
+                assert sorted(result.changed) == sorted(f"`id` = {index}" for index in lossy)
+                assert repair.correct(result) == len(lossy)
+        source.run("DROP TABLE IF EXISTS typed.without_key")
+        task.catch_up()
+        del tables[2:]
+        check()
+
+
+def test_a_value_that_cannot_be_written_stops_the_task(pair):
+    source, target = pair
+    source.run("CREATE DATABASE tiny", "CREATE TABLE tiny.t (id INT PRIMARY KEY, b TINYBLOB, d JSON)")
+    with Task(source, target, "tiny", include=("tiny",)) as task:
+        task.catch_up()
+        source.run("INSERT INTO tiny.t VALUES (1, 'a', JSON_ARRAY(b))")
+        with pytest.raises(ReplicationError, match=r"tiny\.t\.d has a value inside JSON .* \(base64:type249:YQ==\)"):
+            task.fail()

@@ -74,3 +74,7 @@ def test_every_missing_record_is_counted(source, target):
 )
 def test_compacted_logs(source, target, missing):
     assert compare_keys(table(source), table(target)).describe_missing() == missing
+
+
+def test_a_key_is_not_deleted_if_a_later_record_has_replaced_it():
+    assert compare_keys(table("c1"), table("a1 b1 c1"), range(3), later=table("a2")).undeleted == [1]

@@ -6,6 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from corral.move.checkpoints.ranges import OffsetMap
+from corral.move.state import Spans
 from tests.support.move.ranges import join
 
 
@@ -46,3 +47,11 @@ def test_a_group_reads_exactly_the_records_that_it_has_not_read(
     assert [to for _, to in pairs if to >= translated] == [to for at, to in pairs if at >= offset]
     back = known.to_source(translated)
     assert [at for at, _ in pairs if at >= back] == [at for at, _ in pairs if at >= offset]
+
+
+def test_spans_leave_out_the_longest_gaps() -> None:
+    spans = Spans().adding([(0, 0), (2, 4), (4, 5)]).adding([(7, 8)])
+    assert [offset for offset in range(10) if offset in spans] == [2, 3, 4, 7]
+    many = spans.adding((start, start + 1) for start in range(100, 1100, 10))
+    assert len(many.bounds) == 202
+    assert [offset in many for offset in (5, 8, 100, 101, 1090, 1091)] == [True, False, True, False, True, False]

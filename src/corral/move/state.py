@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import json
 import time
+from bisect import bisect_right
 from collections.abc import Mapping
+from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
@@ -41,6 +43,7 @@ REPORT_S: Final = 5.0
 """How often a worker reports."""
 _SILENT_S: Final = 4 * REPORT_S
 """A worker without a report for this long does not run any more."""
+_SPANS_MAX: Final = 100
 
 
 def decode_state(records: Iterable[tuple[bytes | None, bytes | None]], address: str) -> dict[tuple[str, ...], Any]:
@@ -131,14 +134,40 @@ def losses_in(state: Entries, move: str) -> list[Loss]:
     ]
 
 
-def outrun_copies(state: Entries, move: str) -> dict[TopicPartition, range]:
+@dataclass(frozen=True, slots=True)
+class Spans:
+    """Some offsets of a partition. A state record must stay small, so very many spans also cover the shortest gaps."""
+
+    bounds: tuple[int, ...] = ()
+    """The first and the next offset of each span, ascending."""
+
+    def __contains__(self, offset: object) -> bool:
+        return isinstance(offset, int) and bisect_right(self.bounds, offset) % 2 == 1
+
+    def __bool__(self) -> bool:
+        return bool(self.bounds)
+
+    def adding(self, spans: Iterable[tuple[int, int]]) -> Spans:
+        """These offsets and later ones."""
+        bounds = list(self.bounds)
+        for start, stop in spans:
+            if bounds and bounds[-1] >= start:
+                bounds[-1] = stop
+            elif start < stop:
+                bounds += start, stop
+        gaps = sorted(zip(bounds[1::2], bounds[2::2], strict=False), key=lambda gap: gap[0] - gap[1])
+        covered = {bound for gap in gaps[_SPANS_MAX:] for bound in gap}
+        return Spans(tuple(bound for bound in bounds if bound not in covered))
+
+
+def outrun_copies(state: Entries, move: str) -> dict[TopicPartition, Spans]:
     """The target's offsets of copies after which the source has compacted records that were not copied yet.
 
     A tombstone may have been among those. Then the target keeps a key that the source has deleted.
     """
     return {
-        TopicPartition(topic, int(partition)): range(*span)
-        for (topic, partition), span in state_of(state, COMPACTED, move).items()
+        TopicPartition(topic, int(partition)): Spans(tuple(bounds))
+        for (topic, partition), bounds in state_of(state, COMPACTED, move).items()
     }
 
 

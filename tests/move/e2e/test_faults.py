@@ -524,6 +524,11 @@ def test_verify_finds_a_key_whose_tombstone_expired_before_it_was_copied(brokers
     )
     write(source, name, range(3))
     move(brokers, name, "run", "--once", *options)
+    if not options:
+        # A key of the target's own lies between the copies.
+        write(target, name, ["own"])
+        write(source, name, [3])
+        move(brokers, name, "run", "--once")
 
     def delete_key(broker):
         producer = producer_of(broker)
@@ -542,8 +547,8 @@ def test_verify_finds_a_key_whose_tombstone_expired_before_it_was_copied(brokers
     assert "keeps 1 keys that the source has deleted, at its own offsets 1:" in move(brokers, name, "verify", status=1)
     if not options:
         delete_key(target)
-        write(target, name, ["own"])
-        assert "1 more only at the target" in move(brokers, name, "verify")
+        write(target, name, ["later"])
+        assert "2 more only at the target" in move(brokers, name, "verify")
 
 
 def test_another_order_is_a_fault_after_a_move_from_a_third_cluster(brokers):

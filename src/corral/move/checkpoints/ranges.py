@@ -59,6 +59,11 @@ class OffsetMap:
         """The offset of the target after the last copied record; 0 if there is none."""
         return self._ranges[-1].target + self._ranges[-1].length if self._ranges else 0
 
+    def target_spans(self) -> list[tuple[int, int]]:
+        """The first and the next offset of each stretch of the target that has only copies and their markers."""
+        bounds = [self.target_start, *(bound for gap in self.gaps for bound in gap), self.target_end]
+        return list(zip(bounds[::2], bounds[1::2], strict=True))
+
     def to_target(self, offset: int) -> int | None:
         """Where a consumer goes on that has read everything below an offset of the source. None: not copied yet."""
         if offset > self.copied_until:

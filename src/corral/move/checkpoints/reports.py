@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.client import MoveClient
-    from corral.move.state import Loss, Report
+    from corral.move.state import Loss, Report, Spans
 
 
 async def write_report(target: MoveClient, move: str, worker: str, report: Report | None) -> None:
@@ -36,9 +36,9 @@ async def write_losses(target: MoveClient, move: str, losses: Iterable[Loss]) ->
     )
 
 
-async def write_outrun(target: MoveClient, move: str, copies: Mapping[TopicPartition, range]) -> None:
+async def write_outrun(target: MoveClient, move: str, copies: Mapping[TopicPartition, Spans]) -> None:
     """Store the copies whose tombstones compaction may have removed, before a checkpoint passes over its gaps."""
     await write_state(
         target,
-        {(COMPACTED, move, topic, str(index)): [span.start, span.stop] for (topic, index), span in copies.items()},
+        {(COMPACTED, move, topic, str(index)): spans.bounds for (topic, index), spans in copies.items()},
     )

@@ -26,7 +26,7 @@ from corral.move.copy.reading import ReadOptions, reading
 from corral.move.copy.writing import TimeRuleError, Writer
 from corral.move.errors import MoveError, PartitionError
 from corral.move.inventory import PROGRESS_TOPIC
-from corral.move.state import Loss
+from corral.move.state import Loss, Spans
 from corral.system.backoff import Backoff
 
 if TYPE_CHECKING:
@@ -112,9 +112,9 @@ class Copier:
         """The next offset of each partition."""
         self._checkpointed: set[TopicPartition] = set()
         """Partitions with a checkpoint of what was copied, which a group needs to move."""
-        self._copies: dict[TopicPartition, range] = {}
-        """The target's offsets from the first copy to the last committed one."""
-        self._outrun: dict[TopicPartition, range] = {}
+        self._copies: dict[TopicPartition, Spans] = {}
+        """The target's offsets of committed copies. Its own producers may have written between them."""
+        self._outrun: dict[TopicPartition, Spans] = {}
         """What they were when the reader last found gaps of compaction."""
 
     @property
@@ -184,7 +184,7 @@ class Copier:
                 for each, first in wanted.items()
             }
             self._checkpointed = done.keys() & wanted.keys()
-            self._copies = {each: range(known.target_start, known.target_end) for each, known in done.items()}
+            self._copies = {each: Spans().adding(known.target_spans()) for each, known in done.items()}
             async with reading(context.source, self._positions, self._read_options()) as reader:
                 await self._write_all(writer, reader, checkpoints)
         finally:
@@ -290,6 +290,9 @@ class Copier:
             self._counts.bytes[topic] += added
         for partition, ranges in copied.items():
             self._counts.records[partition.topic] += sum(each.length for each in ranges)
-            earlier = self._copies.get(partition)
-            first = earlier.start if earlier else ranges[0].target
-            self._copies[partition] = range(first, ranges[-1].target + ranges[-1].length)
+            earlier = self._copies.get(partition, Spans())
+            spans = [(each.target, each.target + each.length) for each in ranges]
+            if earlier and spans[0][0] == earlier.bounds[-1] + 1:
+                # Only the marker of the last transaction lies between them.
+                spans[0] = earlier.bounds[-1], spans[0][1]
+            self._copies[partition] = earlier.adding(spans)

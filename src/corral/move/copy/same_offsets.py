@@ -27,6 +27,7 @@ from corral.move.copy.reading import reading
 from corral.move.copy.writing import REFUSED
 from corral.move.errors import PartitionError
 from corral.move.inventory import PROGRESS_TOPIC
+from corral.move.state import Spans
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -53,7 +54,7 @@ class SameOffsetsCopier(Copier):
                 is_behind = (partition in done or ends[partition] > 0) and reached < first
                 self._positions[partition] = reached if is_behind else max(first, ends[partition])
             self._checkpointed = set()
-            self._copies = {partition: range(end) for partition, end in ends.items()}
+            self._copies = {partition: Spans().adding([(0, end)]) for partition, end in ends.items()}
             async with reading(context.source, self._positions, self._read_options(keeps_offsets=True)) as reader:
                 while not self.is_stopped and not self._is_done():
                     chunks = await reader.next(_AGAIN_S)
@@ -79,7 +80,7 @@ class SameOffsetsCopier(Copier):
         for chunk in chunks:
             self._positions[chunk.partition] = chunk.position
             self._checkpointed.add(chunk.partition)
-            self._copies[chunk.partition] = range(chunk.position)
+            self._copies[chunk.partition] = Spans().adding([(0, chunk.position)])
             self._counts.left[chunk.partition] = chunk.end - chunk.position
 
     async def _write_one(self, client: MoveClient, chunk: Chunk) -> None:

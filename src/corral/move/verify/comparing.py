@@ -11,7 +11,7 @@ from itertools import zip_longest
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Container, Iterable, Iterator
 
     from corral.move.verify.consuming import Consumed
 
@@ -130,10 +130,11 @@ def _find_missing(source: Read, target: Read, *, has_deleted: bool) -> Compariso
     return result
 
 
-def compare_keys(source: Read, target: Read, copies: range = range(0)) -> Comparison:
+def compare_keys(source: Read, target: Read, copies: Container[int] = (), later: Read | None = None) -> Comparison:
     """Whether the target has the newest record of each key, for a compacted topic: older ones may be gone anywhere.
 
-    The target's records at the offsets ``copies`` came from the source, so it must still have their keys.
+    The target's records at the offsets ``copies`` came from the source, so it must still have their keys. It may have
+    them among the ``later`` records, which came during the comparison and let compaction remove the older ones.
     """
     newest = {_key_of(record): record for record in source()}
     satisfied = {key for key, record in newest.items() if record.is_tombstone}
@@ -156,7 +157,11 @@ def compare_keys(source: Read, target: Read, copies: range = range(0)) -> Compar
             satisfied.discard(key)
     lacking = sorted(record.offset for key, record in newest.items() if key not in satisfied)
     counted = sum(not record.is_tombstone or key not in satisfied for key, record in newest.items())
-    undeleted = sorted(offset for offset in others.values() if offset in copies)
+    absent = {key: offset for key, offset in others.items() if offset in copies}
+    if absent and later is not None:
+        for record in later():
+            absent.pop(_key_of(record), None)
+    undeleted = sorted(absent.values())
     result = Comparison(counted, extra=len(others) - len(undeleted), undeleted=undeleted)
     result.add_missing(lacking)
     return result

@@ -14,11 +14,12 @@ from corral.move.verify.consuming import PlainConsumer
 from corral.move.verify.scope import is_bidirectional
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Container, Iterator, Mapping
 
     from corral.kafka.client.properties import ClientProperties
     from corral.move.inventory import Topic
     from corral.move.verify.comparing import Comparison
+    from corral.move.verify.consuming import Consumed
 
 
 class Verdict(NamedTuple):
@@ -34,7 +35,7 @@ def verify_topics(
     target: ClientProperties,
     topics: Mapping[str, Topic],
     wait_s: float,
-    outrun: Mapping[TopicPartition, range],
+    outrun: Mapping[TopicPartition, Container[int]],
 ) -> Iterator[Verdict]:
     """Compare each partition of these topics of the source. Raises MoveError, KafkaException.
 
@@ -62,7 +63,7 @@ def _verify(
     topic: Topic,
     copy: Topic | None,
     index: int,
-    outrun: Mapping[TopicPartition, range],
+    outrun: Mapping[TopicPartition, Container[int]],
     *,
     needs_order: bool,
 ) -> Verdict:
@@ -72,10 +73,14 @@ def _verify(
     copied, hidden_there = theirs.offsets(partition) if exists else (range(0), range(0))
     read_source = partial(ours.records, partition, offsets, is_compacted=topic.is_compacted)
     read_target = partial(theirs.records, partition, copied, is_compacted=copy is not None and copy.is_compacted)
+
+    def read_later() -> Iterator[Consumed]:
+        return ours.records(partition, range(offsets.stop, ours.offsets(partition)[0].stop), is_compacted=True)
+
     if topic.is_compacted:
         # Retention removes keys as well, and each cluster at its own time.
         has_expired = offsets.start > 0 and "delete" in topic.all_settings["cleanup.policy"]
-        result = compare_keys(read_source, read_target, range(0) if has_expired else outrun.get(partition, range(0)))
+        result = compare_keys(read_source, read_target, () if has_expired else outrun.get(partition, ()), read_later)
     else:
         result = compare_logs(read_source, read_target, has_deleted=offsets.start > 0)
     faults = [] if exists else ["the target does not have this partition"]
@@ -104,7 +109,8 @@ def _faults(result: Comparison, *, needs_order: bool) -> Iterator[str]:
     if result.undeleted:
         yield (
             f"the target keeps {len(result.undeleted)} keys that the source has deleted, at its own offsets"
-            f" {result.describe_undeleted()}: their tombstones expired before they were copied, so delete them there"
+            f" {result.describe_undeleted()}: their tombstones expired before they were copied, so delete them there,"
+            " unless the target's own producers wrote them"
         )
     if result.duplicates:
         yield f"the target has {result.duplicates} duplicates"

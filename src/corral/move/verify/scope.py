@@ -23,13 +23,13 @@ if TYPE_CHECKING:
 
     from corral.kafka.client.properties import ClientProperties
     from corral.move.inventory import Topic
-    from corral.move.state import Entries
+    from corral.move.state import Entries, Spans
 
 
 class Scope(NamedTuple):
     topics: dict[str, Topic]
     warnings: list[str]
-    outrun: dict[TopicPartition, range]
+    outrun: dict[TopicPartition, Spans]
     """Where a key that only the target has is a fault; see :func:`outrun_copies`."""
 
 

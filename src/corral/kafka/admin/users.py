@@ -27,7 +27,8 @@ _SALT_BYTES: Final = 32
 
 async def describe_users(client: KafkaClient) -> Results[str, dict[str, int]]:
     """The iterations of each user's credentials, by mechanism."""
-    request = DescribeUserScramCredentialsRequest(users=None)
+    # Null means all users, too. But Apache Kafka 3 cannot build its refusal of that, and does not respond.
+    request = DescribeUserScramCredentialsRequest(users=[])
     response = await client.request_controller(request, DescribeUserScramCredentialsResponse)
     outcomes = {}
     for row in response.results:

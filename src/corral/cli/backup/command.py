@@ -185,6 +185,8 @@ def restore(
                     missing.extend(tally.complaints)
 
         write_znodes("  znodes", dry_run=True)
+        for warning in znodes.warnings() if znodes else ():
+            click.echo(f"Warning: {warning}", err=True)
         _print_missing(missing)
         if dry_run:
             return

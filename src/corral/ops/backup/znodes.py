@@ -14,6 +14,7 @@ from corral import client
 from corral.client.operations.encoding import Encoder
 from corral.jute.owner import OwnerKind
 from corral.ops.backup.archive import ZNODES, BackupError
+from corral.ops.backup.quotas import read_limits, restore_limits
 from corral.ops.backup.sequences import advance_counter, counter_of, next_numbers
 from corral.subtrees.copying import Policy, hides_passwords
 from corral.subtrees.errors import SubtreeError
@@ -129,12 +130,14 @@ async def _save(zookeeper: client.Client) -> tuple[bytes, int]:
     if "/" not in znodes:
         raise BackupError("the top znode does not exist, or this client may not read it; see --client-configuration")
     unreadable = await _find_unreadable(zookeeper, sorted(parents), {*znodes, reserved or "/"})
+    quotas, closed = await read_limits(zookeeper) if reserved else ({}, [])
     saved: dict[str, Sequence[client.Acl]] = {}
     for path in sorted(znodes, key=_by_depth):
         # A znode that was deleted right after the moment gets its parent's ACL, rather than an open one.
         saved[path] = acls.get((path, znodes[path].stat.czxid)) or saved[parent_of(path)]
     lines = [
-        header_line("/", zxid, datetime.now(UTC)) | {"unreadable": unreadable},
+        header_line("/", zxid, datetime.now(UTC))
+        | {"unreadable": unreadable + closed, "quotas": quotas if reserved else None},
         *(node_line(Node(path, znodes[path].stat, znodes[path].data, acl)) for path, acl in saved.items()),
         ended_line(len(saved)),
     ]
@@ -168,6 +171,8 @@ class SavedZnodes:
         file.seek(0)
         header: dict[str, Any] = json.loads(file.readline())
         self._unreadable: list[str] = header.get("unreadable", [])
+        self._quotas: dict[str, str] | None = header.get("quotas")
+        """The limits of each subtree. None: not known, as in a backup below a chroot or of an earlier version."""
         stats = ((line["path"], line["stat"]) for line in map(json.loads, file) if "stat" in line)
         self._counters = {
             path: counter_of(stat["cversion"], stat["num_children"]) for path, stat in stats if stat["num_children"]
@@ -189,6 +194,11 @@ class SavedZnodes:
             ),
         ]
 
+    def warnings(self) -> list[str]:
+        """What no client can save, whether the service had it or not."""
+        kinds = "containers and TTL znodes become persistent, because no server tells a client which they are"
+        return [kinds, *(["the backup has no quotas: set them again"] if self._quotas is None else [])]
+
     def restore(
         self, service: Service, acl: Sequence[client.Acl], *, overwrite: bool, without_brokers: bool, dry_run: bool
     ) -> Tally:
@@ -207,6 +217,9 @@ class SavedZnodes:
         policy = Policy(existing=Existing.OVERWRITE if overwrite else Existing.MERGE, dry_run=dry_run)
         numbers = next_numbers((entry.path for entry in entries), self._counters)
         service.run(lambda zookeeper: _restore(zookeeper, entries, numbers, policy, tally))
+        if (quotas := self._quotas) and not dry_run:
+            # After the znodes, which may exceed a hard limit that was set later.
+            tally.complaints += service.run(lambda zookeeper: restore_limits(zookeeper, quotas, overwrite=overwrite))
         return tally
 
 

@@ -17,11 +17,14 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
 from corral.kafka.admin import single_records
+from corral.kafka.admin.identity import Identity
+from corral.kafka.client.properties import ClientProperties
 from corral.kafka.tiers.stores import Folder
 from corral.move import group_offsets, inventory, worker
 from corral.move import plan as move_plan
 from corral.move.copy import reading, time_rules, writing
 from corral.ops.backup import appending, archive, plan, records, restoring, znodes
+from corral.ops.backup.saving import Backup
 from corral.testing import Broker, Server
 from tests.support.kafka.random_cluster import KINDS, RandomCluster, command, delete_records
 from tests.support.waiting import wait_until
@@ -153,6 +156,16 @@ def check_move(cluster, target):
     command("move", "cutover", *(f"{name}-{kind}" for kind in KINDS), *ends)
     cluster.check_groups(target, cluster.logs)
 
+    topic = f"{name}-{rng.choice(['plain', 'stamped', 'tiered'])}"
+    cluster.create_again(topic)
+    assert "created again" in run(1), "a silent change of the log"
+    assert f"{topic}-0: DIFFERENT" in command("move", "verify", *ends, status=1)
+
+
+def begin_backup(cluster, folder, topics):
+    """As if the command were killed after it has written the plan."""
+    Backup(str(folder), ClientProperties(bootstrap_servers=cluster.broker.address), None, topics, 1)
+
 
 def check_backup(cluster, target, folder):
     rng, place = cluster.rng, (f"{cluster.name}-plain", 0)
@@ -168,19 +181,33 @@ def check_backup(cluster, target, folder):
         1,
         *(f"--topic={topic}" for topic in cluster.settings),
     ]
+    begin_backup(cluster, folder, cluster.settings)
+    # Retention deletes planned records.
+    short = f"{cluster.name}-{rng.choice(['small', 'stamped', 'tiered'])}", 0
+    first = rng.choice(sorted(expected[short])[1:])
+    delete_records(cluster.broker, short, first)
+    expected[short] = {offset: content for offset, content in expected[short].items() if offset >= first}
     with killed(archive.Archive, "put", rng, 4):
         command(*backup, status=1)
     output = command(*backup, status=None)
     assert f"Missing: {place[0]}-0: an open transaction hides offsets {hidden} to " in output, "a silent transaction"
+    loss = f"Missing: {short[0]}-0: offsets 0 to {first - 1} were deleted"
+    assert loss in output, "a silent loss"
     assert "intact" not in output
     cluster.end(commits=True)
 
     restore = ["restore", folder, "-b", target.address, "--yes"]
     with killed(appending.Appender, "_send", rng, 8):
         command(*restore, status=1)
-    command(*restore, "--resume", status=3)
+    assert loss in command(*restore, "--resume", status=3)
     cluster.check_copy(target, expected)
     cluster.check_groups(target, expected)
+
+    later = folder.with_name("later")
+    begin_backup(cluster, later, [short[0]])
+    cluster.create_again(short[0])
+    output = command("backup", later, "-b", cluster.broker.address, status=None)
+    assert "created again" in output, "a silent change of the log"
 
 
 def check_znodes(rng, folder):
@@ -274,6 +301,10 @@ def deleted_offsets_are_skipped(patch):
     patch.setattr(reading.Reader, "_pass_over_deleted", skip)
 
 
+def progress_belongs_to_a_name(patch):
+    patch.setattr(Identity, "conflict", lambda *_: None)
+
+
 def open_transactions_are_ignored(patch):
     for module in (worker, plan):
         patch.setattr(module, "read_settled_ends", lambda source, topics, _: (inventory.read_ends(source, topics), {}))
@@ -302,6 +333,7 @@ def group_offsets_are_not_translated(patch):
         (time_rules_stay_suspended, "other settings"),
         (size_limit_is_ignored, "MESSAGE_TOO_LARGE"),
         (deleted_offsets_are_skipped, "a silent loss"),
+        (progress_belongs_to_a_name, "a silent change of the log"),
     ],
 )
 def test_bugs_of_move_are_found(build, brokers, monkeypatch, bug, symptom):
@@ -318,6 +350,8 @@ def test_bugs_of_move_are_found(build, brokers, monkeypatch, bug, symptom):
         (aborted_records_are_copied, "other records"),
         (inherited_settings_stay_behind, "other (records|settings)"),
         (open_transactions_are_ignored, "a silent transaction"),
+        (deleted_offsets_are_skipped, "a silent loss"),
+        (progress_belongs_to_a_name, "a silent change of the log"),
         (streams_groups_are_not_listed, "the streams group is missing"),
         (restore_replaces_timestamps, "other records"),
         (group_offsets_are_not_translated, "group is at another record"),

@@ -121,6 +121,12 @@ def delete_records(broker, place, offset):
         future.result()
 
 
+def delete_topic(broker, topic):
+    admin = AdminClient({"bootstrap.servers": broker.address})
+    admin.delete_topics([topic], operation_timeout=LIMIT_S)[topic].result()
+    wait_until(lambda: topic not in broker.topics())
+
+
 def producer_of(broker, **settings):
     return Producer({"bootstrap.servers": broker.address, "message.max.bytes": 10_000_000, "linger.ms": 1, **settings})
 
@@ -236,6 +242,15 @@ class RandomCluster:
             self._add(self._open)
         else:
             self._transactional.abort_transaction()
+
+    def create_again(self, topic):
+        """Replace a topic by one that has no fewer offsets, so that old ones seem to fit."""
+        places = [place for place in self.logs if place[0] == topic]
+        count = max(max(self.logs[place]) for place in places) + 20
+        delete_topic(self.broker, topic)
+        self.broker.create_topic(topic, len(places), **self.settings[topic])
+        self.logs |= {place: {} for place in places}
+        self._add(self._send(producer_of(self.broker, **{"batch.size": 1000}), self._records(places, count)))
 
     def create_groups(self, first=0):
         """One of each kind, before a random record from ``first`` on, in a topic that is not compacted."""

@@ -7,10 +7,11 @@ import logging
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.admin.identity import Identity, fetch_identities
+from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.partitions import EARLIEST, LATEST, TopicPartition
 from corral.move.checkpoints.topic import SLOTS, fetch_progress, read_state, write_state
 from corral.move.client import MoveClient, with_client
-from corral.move.copy.fetching import walk
+from corral.move.copy.fetching import STORE_ERRORS, walk
 from corral.move.copy.loop_prevention import moves_from
 from corral.move.state import BINDING, Binding, binding_of
 
@@ -121,12 +122,7 @@ async def find_contradictions(
     try:
         async with asyncio.timeout(limit_s):
             for partition in sorted(readable.keys() - reasons.keys()):
-                last = {
-                    (record.key, record.value)
-                    for client, after in ((source, maps[partition].source_end), (target, maps[partition].target_end))
-                    async for _, record in walk(client, *partition, after - 1, after)
-                }
-                if len(last) > 1:
+                if await _has_other_last(source, target, partition, maps[partition]):
                     reasons[partition] = (
                         f"the last record that was copied of partition {partition.partition} differs between the"
                         " clusters"
@@ -134,6 +130,22 @@ async def find_contradictions(
     except TimeoutError:
         log.warning("not all of the last copied records could be compared in time; `corral move verify` compares them")
     return reasons
+
+
+async def _has_other_last(source: MoveClient, target: MoveClient, partition: TopicPartition, copied: OffsetMap) -> bool:
+    try:
+        last = {
+            (record.key, record.value)
+            for client, after in ((source, copied.source_end), (target, copied.target_end))
+            async for _, record in walk(client, *partition, after - 1, after)
+        }
+    except ClientError as error:
+        if error.code not in STORE_ERRORS:
+            raise
+        # New records are on the broker's disk, and can be copied while its remote store fails.
+        log.warning("the last copied record is not compared: %s; `corral move verify` compares it", error)
+        return False
+    return len(last) > 1
 
 
 def read_conflicts(

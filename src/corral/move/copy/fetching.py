@@ -47,6 +47,8 @@ _MAX_TIMESTAMP: Final = -3
 _MAX_TIMESTAMP_SINCE: Final = 7
 """The version of ListOffsets that finds the record with the largest timestamp (KIP-734)."""
 _ABSENT: Final = {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.TOPIC_AUTHORIZATION_FAILED}
+STORE_ERRORS: Final = {ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.UNKNOWN_SERVER_ERROR}
+"""How Corral's broker and Apache's respond while their remote store fails."""
 
 
 class Silence:
@@ -160,8 +162,12 @@ async def walk(
             silence = silence or Silence()
             silence.check(client.address, partition, position, -1)
             continue
+        if data.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            raise PartitionError(partition, f"cannot read from {client.address}: this user lacks the ACL Read")
         if data.error_code:
-            raise UnavailableError(f"cannot read {topic}-{index} from {client.address}: {BrokerError(data.error_code)}")
+            raise BrokerError(data.error_code, is_retriable=True).about(
+                f"cannot read {partition} from {client.address}"
+            )
         assert isinstance(data.records, bytes)
         before, end = position, stable_end(data)
         try:

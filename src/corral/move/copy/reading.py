@@ -23,7 +23,7 @@ from corral.kafka.records.fetched import has_whole_batch
 from corral.kafka.records.legacy import upgrade
 from corral.move.client import MoveClient
 from corral.move.copy.batches import NO_LIMIT, has_gaps, select, transactional_producers
-from corral.move.copy.fetching import COMMITTED, FETCH_BYTES, PAUSE_S, Silence, is_compacted_away
+from corral.move.copy.fetching import COMMITTED, FETCH_BYTES, PAUSE_S, STORE_ERRORS, Silence, is_compacted_away
 from corral.move.copy.pace import Pace
 from corral.move.errors import PartitionError
 
@@ -218,7 +218,7 @@ class Reader:
         before = self._positions[partition]
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             return await self._pass_over_deleted(leader, partition)
-        if data.error_code == ErrorCode.KAFKA_STORAGE_ERROR and await self._leads(leader, partition):
+        if data.error_code in STORE_ERRORS and await self._leads(leader, partition):
             # The remote store may come back.
             self._silences.setdefault(partition, Silence()).check(self._address, partition, before, -1, data.error_code)
             return None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from corral.kafka.admin.acls import create_acls, describe_acls
-from corral.kafka.client.errors import ClientError
+from corral.kafka.client.errors import BrokerError, ClientError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.security.acls import EVERYBODY, Filter, PatternType, Permission, ResourceType
 from corral.move.client import with_client
@@ -29,6 +29,10 @@ def read_acls(
     except ClientError as error:
         if error.code == ErrorCode.SECURITY_DISABLED:
             return None
+        if error.code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+            # Apache's own text describes its internal request object.
+            reason = "this user lacks the ACL Describe on the cluster; `run --no-rights` leaves them out"
+            raise BrokerError(error.code, f"cannot read the ACLs of {source.bootstrap_servers}: {reason}") from None
         raise error.about(f"cannot read the ACLs of {source.bootstrap_servers}") from None
     names: dict[int, Collection[str]] = {ResourceType.TOPIC: topics, ResourceType.GROUP: groups()}
 

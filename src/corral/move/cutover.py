@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from corral.kafka.protocol.partitions import LATEST
 from corral.move.checkpoints.bindings import describe_conflict, find_contradictions, read_conflicts
 from corral.move.checkpoints.cutovers import read_cutover_offsets, write_cutover_offsets
 from corral.move.checkpoints.ranges import OffsetMap
@@ -11,7 +12,7 @@ from corral.move.checkpoints.topic import read_progress
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.fetching import find_other
 from corral.move.errors import MoveError
-from corral.move.group_offsets import commit, read_groups
+from corral.move.group_offsets import commit, describe_unseen_groups, read_groups
 from corral.move.groups import NotCopiedError, resume
 from corral.move.inventory import read_ends, read_topics
 from corral.move.opposite import read_opposite
@@ -65,7 +66,8 @@ class Cutover:
         topics = read_topics(self.leaving, self._patterns)
         group = read_groups(self.leaving, topics, [name]).get(name)
         if group is None:
-            raise MoveError(f"{self.leaving.bootstrap_servers} has no group {name} with offsets of these topics")
+            absent = f"{self.leaving.bootstrap_servers} has no group {name} with offsets of these topics"
+            raise MoveError("; ".join([absent, *describe_unseen_groups(self.leaving)]))
         there = read_groups(self.entering, topics, [name]).get(name)
         left_at = read_cutover_offsets(self._target, self._name, name, back=self._is_back)
         left = {
@@ -134,6 +136,12 @@ class Cutover:
         try:
             found = resume(offset, forth, back, find_own)
         except NotCopiedError:
+            last = with_client(self.leaving, lambda client: client.offset(partition, LATEST))
+            if offset > last:
+                raise MoveError(
+                    f"{group} has committed offset {offset} of {partition}, which ends at {last}: reset its offsets at"
+                    f" {self.leaving.bootstrap_servers} first"
+                ) from None
             raise NotYetError(
                 f"{group} has read more of {partition} than was copied: wait until `status` shows no lag"
             ) from None

@@ -18,7 +18,7 @@ from corral.move.client import MoveClient
 from corral.move.group_offsets import read_groups
 from corral.move.inventory import change_settings
 from corral.move.quotas import apply_quotas, fetch_quotas
-from corral.move.state import SETTINGS, all_suspended_rules
+from corral.move.state import SETTINGS
 from corral.move.topic_settings import NOT_COPIED, is_optional
 
 if TYPE_CHECKING:
@@ -54,8 +54,6 @@ class Following:
         Raises ClientError, MoveError.
         """
         state, _ = await read_state(client)
-        async with MoveClient(self._source) as source:
-            suspended = all_suspended_rules((await read_state(source)).entries)
         news: dict[tuple[str, ...], Any] = {}
         copied = {}
         for name, topic in plan.topics.items():
@@ -64,12 +62,6 @@ class Following:
             own_key, inherited_key = (SETTINGS, self._name, name), ("inherited", self._name, name)
             own = {setting: value for setting, value in topic.settings.items() if setting not in NOT_COPIED}
             inherited = dict(topic.inherited)
-            for key in suspended.get(name, ()):
-                # The values of the last look stay: a move into the source has only lifted this rule for a while.
-                for now, stored in ((own, own_key), (inherited, inherited_key)):
-                    now.pop(key, None)
-                    if key in state.get(stored, ()):
-                        now[key] = state[stored][key]
             # A setting that the source's topic drops gets the value of the source's broker, not of the target's.
             changed = changes(state.get(inherited_key, inherited) | state.get(own_key, own), inherited | own)
             known = plan.existing[name].all_settings if name in plan.existing else {}

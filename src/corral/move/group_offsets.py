@@ -12,9 +12,11 @@ from corral.kafka.admin.groups import Group as ListedGroup
 from corral.kafka.admin.groups import GroupType, describe_group, list_groups
 from corral.kafka.client.errors import ClientError, UnsupportedError
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.groups import DescribeGroupsRequest, DescribeGroupsResponse
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.client import MoveClient, with_client
 from corral.move.errors import MoveError
+from corral.move.inventory import PROBE
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
@@ -68,6 +70,22 @@ def read_groups(endpoint: ClientProperties, topics: Iterable[str], only: Collect
         return groups
 
     return with_client(endpoint, read)
+
+
+def describe_unseen_groups(endpoint: ClientProperties) -> list[str]:
+    """A message if the brokers may hide groups from this user. Raises ClientError.
+
+    Asked for a name that no group has, any broker says whether the user could describe it.
+    """
+
+    async def probe(client: MoveClient) -> DescribeGroupsResponse:
+        return await (await client.any_broker()).request(DescribeGroupsRequest(groups=[PROBE]), DescribeGroupsResponse)
+
+    return [
+        f"{endpoint.bootstrap_servers} may have more groups than it shows: this user lacks the ACL Describe for some"
+        for group in with_client(endpoint, probe).groups
+        if group.error_code == ErrorCode.GROUP_AUTHORIZATION_FAILED
+    ]
 
 
 async def _list_groups(client: MoveClient, only: Collection[str]) -> list[ListedGroup]:

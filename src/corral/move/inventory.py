@@ -41,7 +41,8 @@ _INTERNAL: Final = frozenset(
 OPEN_WAIT_S: Final = 15.0
 """How long commands wait for open transactions by default."""
 _POLL_S: Final = 0.1
-_PROBE: Final = "corral-probe"
+PROBE: Final = "corral-probe"
+"""A name that no topic and no group has."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +85,7 @@ def describe_unseen(endpoint: ClientProperties, patterns: Iterable[str]) -> list
 
     Asked for a name that no topic has, a broker says whether the user could describe it.
     """
-    probes = {pattern: pattern.replace("*", _PROBE) for pattern in sorted(patterns) if "*" in pattern}
+    probes = {pattern: pattern.replace("*", PROBE) for pattern in sorted(patterns) if "*" in pattern}
     probes = {pattern: name for pattern, name in probes.items() if not is_glob(name)}
     topics = with_client(endpoint, lambda client: client.metadata(probes.values())).topics if probes else ()
     refused = {topic.name for topic in topics if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED}

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.admin.topics import NewTopic
 from corral.move.client import CLIENT_ID
 from corral.move.inventory import add_partitions, create_topics, describe_absent, read_cluster, read_ends, read_topics
+from corral.move.real_settings import with_real_rules
 from corral.move.topic_settings import COPIED_BY, TargetDefaults, batch_limit, losses, time_rules
 
 if TYPE_CHECKING:
@@ -63,7 +64,7 @@ def make_plan(
 
     ``is_begun``: records at the target may come from an earlier run. ``created`` has the topics that it created.
     """
-    topics = read_topics(source, patterns)
+    topics = with_real_rules(source, read_topics(source, patterns))
     plan = Plan(topics, read_ends(source, topics.values()), read_topics(target, topics))
     plan.warnings += describe_absent(source, patterns, topics)
     written = {} if is_begun else read_ends(target, plan.existing.values())

@@ -176,12 +176,12 @@ def suspended_rules(state: Entries, move: str) -> dict[str, dict[str, str | None
     return {topic: rules for (topic,), rules in state_of(state, TIME_RULES, move).items()}
 
 
-def all_suspended_rules(state: Entries) -> dict[str, set[str]]:
-    """The settings of each topic that some move has suspended."""
-    suspended: dict[str, set[str]] = {}
+def all_suspended_rules(state: Entries) -> dict[str, dict[str, str | None]]:
+    """As :func:`suspended_rules`, for all moves."""
+    suspended: dict[str, dict[str, str | None]] = {}
     for key, rules in state.items():
         if key[0] == TIME_RULES and rules:
-            suspended.setdefault(key[2], set()).update(rules)
+            suspended.setdefault(key[2], {}).update(rules)
     return suspended
 
 

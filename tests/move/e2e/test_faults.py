@@ -19,6 +19,7 @@ from corral.kafka.admin import single_records
 from corral.kafka.admin.identity import Identity
 from corral.kafka.client.properties import ClientProperties
 from corral.kafka.protocol import partitions
+from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.records.batch import Record, build_batch
 from corral.move import client, group_offsets, status
 from corral.move.checkpoints.topic import slot_of, write_state
@@ -38,6 +39,7 @@ from tests.support.kafka.random_cluster import (
     command,
     create_group,
     delete_records,
+    delete_topic,
     heartbeat,
     producer_of,
     settings_of,
@@ -66,12 +68,6 @@ def write(broker, topic, numbers, producer=None):
 
 def endpoint(broker):
     return ClientProperties(bootstrap_servers=broker.address)
-
-
-def delete_topic(broker, topic):
-    admin = AdminClient({"bootstrap.servers": broker.address})
-    admin.delete_topics([topic], operation_timeout=LIMIT_S)[topic].result()
-    wait_until(lambda: topic not in broker.topics())
 
 
 def lag(brokers, name):
@@ -575,6 +571,48 @@ def test_a_suspended_time_rule_does_not_travel_back(brokers, monkeypatch):
     move((target, source), "ruled", "run", "--once")
     move(brokers, "ruled", "run", "--once")
     wait_until(lambda: {settings_of(each, "ruled")["message.timestamp.type"] for each in brokers} == {"LogAppendTime"})
+
+
+@pytest.mark.parametrize(("name", "is_own"), [("held-own", True), ("held-inherited", False)])
+def test_a_backup_and_a_further_move_get_the_rule_that_is_suspended(brokers, monkeypatch, tmp_path, name, is_own):
+    source, last = brokers
+    source.create_topic(name, message_timestamp_type="LogAppendTime")
+    with Broker(log_message_timestamp_type="CreateTime" if is_own else "LogAppendTime") as middle:
+        with monkeypatch.context() as patch:
+            patch.setattr(TimeRules, "restore", lambda *_: asyncio.sleep(0))
+            move((source, middle), name, "run", "--once")
+        if not is_own:
+            rules = {("time-rules", name, name): {"message.timestamp.type": None}}
+            with_client(endpoint(middle), lambda each: write_state(each, rules))
+        wait_until(lambda: settings_of(middle, name)["message.timestamp.type"] == "CreateTime")
+        command("backup", tmp_path, "-b", middle.address)
+        move((middle, last), name, "run", "--once")
+    wait_until(lambda: settings_of(last, name)["message.timestamp.type"] == "LogAppendTime")
+    (saved,) = json.loads((tmp_path / "plan.json").read_bytes())["topics"]
+    assert saved["settings" if is_own else "inherited"]["message.timestamp.type"] == "LogAppendTime"
+
+
+def test_a_remote_store_that_fails_holds_up_only_its_own_records(brokers, monkeypatch):
+    source, decode = brokers[0], single_records.decode_fetch
+    source.create_topic("cold")
+    write(source, "cold", range(3))
+    move(brokers, "cold", "run", "--once")
+    write(source, "cold", range(3, 5))
+
+    def fail_as_apache(*arguments):
+        response = decode(*arguments)
+        for data in (data for topic in response.responses if topic.topic == "cold" for data in topic.partitions):
+            if data.records and int.from_bytes(data.records[:8]) < 3:
+                data.records, data.error_code = b"", ErrorCode.UNKNOWN_SERVER_ERROR
+        return response
+
+    monkeypatch.setattr(single_records, "decode_fetch", fail_as_apache)
+    assert "2 records copied" in move(brokers, "cold", "run", "--once")
+    create_group(source, "classic", "cold", ("cold", 0), 99)
+    assert "offset 99 of cold-0, which ends at 5" in move(brokers, "cold", "cutover", "cold", status=1)
+    monkeypatch.setattr(fetching, "STALL_S", 0.1)
+    assert "cold-0: " in (output := move(brokers, "col", "run", "--once", status=1))
+    assert "check its tiered storage" in output
 
 
 def test_a_run_goes_on_when_its_transactional_id_has_expired(brokers, monkeypatch):

@@ -11,6 +11,7 @@ from kazoo.security import make_acl, make_digest_acl
 
 from corral.kafka.client.properties import ClientProperties
 from corral.kafka.records.batch import Record, build_batch
+from corral.move.group_offsets import describe_unseen_groups
 from corral.move.inventory import change_settings, describe_unseen
 from corral.ops.backup import records, sequences
 from corral.ops.backup.archive import PLAIN_BATCHES, Archive, RecordObject
@@ -247,9 +248,28 @@ def test_sequential_znodes_go_on_after_the_restored_ones(tmp_path, monkeypatch):
         assert "job-0000000005" in command("shell", "--server", new.address, "create", "-s", "/queue/job-")
 
 
+def test_quotas_are_restored_and_what_no_client_sees_is_named(tmp_path):
+    with Server() as old, Server() as new:
+        for arguments in (["create", "/a"], ["create", "/a/b"], ["create", "/a/b/c"], ["setquota", "-N", 1, "/a/b"]):
+            command("shell", "--server", old.address, *arguments)
+        command("backup", tmp_path / "all", "--coordination", old.address)
+        for _ in range(2):
+            output = command("restore", tmp_path / "all", "--coordination", new.address, "--yes")
+            assert "containers and TTL znodes become persistent" in output
+            assert "quota" not in output
+        quotas = [command("shell", "--server", each.address, "listquota", "/a/b") for each in (old, new)]
+        assert quotas[0] == quotas[1]
+        below = ["--coordination", f"{new.address}/a"]
+        assert "Missing: the quota of /a/b" in command("restore", tmp_path / "all", *below, "--yes", status=3)
+        command("backup", tmp_path / "part", *below)
+        assert "the backup has no quotas" in command("restore", tmp_path / "part", *below, "--dry-run")
+
+
 def test_topics_that_the_user_may_not_see_are_not_taken_for_none(brokers, tmp_path):
     with Broker(authorizer_class_name="kafka.security.authorizer.AclAuthorizer") as closed:
         assert "lacks the ACL Describe" in command("backup", tmp_path, "-b", closed.address, status=1)
         endpoint = ClientProperties(bootstrap_servers=closed.address)
+        assert describe_unseen_groups(endpoint)
         assert len(describe_unseen(endpoint, ["orders*", "orders", "[ab]*"])) == 1
     assert not describe_unseen(ClientProperties(bootstrap_servers=brokers[0].address), ["*"])
+    assert not describe_unseen_groups(ClientProperties(bootstrap_servers=brokers[0].address))

@@ -16,6 +16,8 @@ from corral.cli.move.promote import promote
 from corral.cli.move.verify import verify
 from corral.cli.options import client_configuration_option, json_option, log_level_option
 from corral.cli.output import print_json, print_rows
+from corral.kafka.client.errors import ClientError
+from corral.kafka.protocol.errors import ErrorCode
 from corral.move.acls import read_acls
 from corral.move.checkpoints.bindings import read_conflicts
 from corral.move.checkpoints.topic import read_progress, read_state
@@ -23,7 +25,7 @@ from corral.move.client import MoveClient, with_client
 from corral.move.cluster_metadata import Item, MetadataCopy
 from corral.move.errors import MoveError
 from corral.move.estimate import make_estimate
-from corral.move.group_offsets import read_groups
+from corral.move.group_offsets import describe_unseen_groups, read_groups
 from corral.move.plan import make_plan
 from corral.move.quotas import fetch_quotas
 from corral.move.state import suspended_rules
@@ -87,7 +89,15 @@ def plan(
         for topic in found.topics.values()
     ]
     groups = read_groups(source, found.topics)
-    acls = read_acls(source, found.topics.keys(), groups.keys)
+    found.warnings += describe_unseen_groups(source)
+    no_acls = "none, the cluster has no authorizer"
+    try:
+        acls = read_acls(source, found.topics.keys(), groups.keys)
+    except ClientError as error:
+        if error.code != ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+            raise
+        acls, no_acls = None, "this user may not see them"
+        found.warnings.append(str(error))
     quotas = with_client(source, fetch_quotas)
     size = sum(estimate.sizes.values())
     seconds = size / estimate.bytes_per_s if size and estimate.bytes_per_s else None
@@ -117,7 +127,7 @@ def plan(
             values = ", ".join(f"{key}={value}" for key, value in sorted(settings.items()))
             click.echo(f"{topic} gets values that it has from its broker: {values}")
     click.echo(f"Groups that can move: {', '.join(groups) or 'none'}")
-    click.echo(f"ACLs to copy: {'none, the cluster has no authorizer' if acls is None else len(acls)}")
+    click.echo(f"ACLs to copy: {no_acls if acls is None else len(acls)}")
     click.echo(f"Quotas to copy: {'this user may not see them' if quotas is None else len(quotas)}")
     click.echo(_NOT_COPIED)
     report(found.warnings, found.obstacles.values())

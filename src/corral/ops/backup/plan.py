@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
@@ -10,8 +11,10 @@ from corral.kafka.admin.groups import GroupType
 from corral.kafka.admin.identity import Identity, fetch_identities
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.client import with_client
+from corral.move.errors import MoveError
 from corral.move.group_offsets import Group, read_groups
 from corral.move.inventory import read_settled_ends, read_topics
+from corral.move.real_settings import with_real_rules
 from corral.ops.backup.archive import PLAN, BackupError
 
 if TYPE_CHECKING:
@@ -22,6 +25,8 @@ if TYPE_CHECKING:
 
 _FORMAT: Final = 2
 """Format 1 has no identities, inherited settings or hidden offsets, and only the offsets of groups."""
+
+log = logging.getLogger("corral.move")
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,6 +133,12 @@ def make_plan(source: ClientProperties, names: Collection[str], made: str, wait_
     missing = sorted(set(names) - topics.keys())
     if missing:
         raise BackupError(f"there is no topic {', '.join(missing)} at {source.bootstrap_servers} that can be saved")
+    try:
+        topics = with_real_rules(source, topics)
+    except MoveError as error:
+        log.warning(
+            "if a move into this cluster runs, the backup lacks the timestamp rules that it suspends: %s", error
+        )
     identities = with_client(source, lambda client: fetch_identities(client, topics))
     groups = read_groups(source, topics)
     ends, hidden = read_settled_ends(source, topics.values(), wait_s)

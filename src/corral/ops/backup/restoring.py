@@ -148,10 +148,7 @@ class TopicRestore:
             time.sleep(_KNOWN_S)
         translated = asyncio.run(self._write_records(advance))
         for topic in self.topics:
-            if topic.interim:
-                change_settings(
-                    self._target, topic.saved.name, {key: topic.new.configs.get(key) for key in topic.interim}
-                )
+            self._end_interim(topic)
         refused = []
         for group in self.groups:
             try:
@@ -161,6 +158,17 @@ class TopicRestore:
                     raise
                 refused.append(str(error))
         return refused
+
+    def _end_interim(self, topic: RestoredTopic) -> None:
+        name, final = topic.saved.name, {key: topic.new.configs.get(key) for key in topic.interim}
+        try:
+            if final:
+                change_settings(self._target, name, final)
+        except ClientError as error:
+            raise error.about(
+                f"{name} has its records, but not yet its {', '.join(final)}",
+                "; that needs the ACL AlterConfigs. Go on with --resume",
+            ) from None
 
     def _lacking(self, topic: RestoredTopic) -> dict[str, str]:
         """The settings to give to a topic that exists. A client may have created it, with the broker's defaults.

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from corral.kafka.admin.identity import fetch_identities
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.client import with_client
+from corral.move.group_offsets import describe_unseen_groups
 from corral.move.inventory import describe_unseen
 from corral.ops.backup.archive import COMPLETE, DELETED, PLAN, ZNODES, BackupError, RecordingArchive, record_objects
 from corral.ops.backup.plan import Plan, make_plan
@@ -69,6 +70,7 @@ class Backup:
             )
             if self.warnings and not self.plan.topics:
                 raise BackupError(f"there is no topic to save. {self.warnings[0]}")
+            self.warnings += describe_unseen_groups(source) if source else []
         # A plan of an older format is written again, because the further objects have the new format.
         archive.put(PLAN, self.plan.encode())
         if znodes is not None:

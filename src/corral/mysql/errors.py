@@ -19,6 +19,17 @@ class ConflictError(ReplicationError):
     """The rows of the target are not those that the source had."""
 
 
+class CollisionError(ReplicationError):
+    """Two rows have the same value in a unique key of the target."""
+
+    def __init__(self, statement: str) -> None:
+        super().__init__(
+            "different rows of the source have the same value in a unique key of the target: drop that key there, or"
+            f" give its columns the source's collation, and start the task again: {statement}"
+        )
+        self.statement = statement
+
+
 class PurgedError(ReplicationError):
     """The source has deleted a part of its log that was not copied yet."""
 

@@ -327,6 +327,9 @@ def change(after: Any, before: Any = None, op: str = "c") -> dict[str, Any]:
 
 FOREIGN_RECORDS = {
     # The target's columns, keys and values of records, and the rows afterwards or the reason to stop.
+    "letter_case": ("K CHAR PRIMARY KEY", [({"k": "A"}, change({"k": "A"})), ({"k": "a"}, None)], (("A",),)),
+    "latin": ("v CHAR CHARSET latin1", [(None, change({"v": "é"})), (None, change({"v": "ü"}, {"v": "é"}))], (("ü",),)),
+    "moved": ("k INT PRIMARY KEY, v INT UNIQUE", [({"k": k}, change({"k": k, "v": 1})) for k in (1, 2)], "plain index"),
     "prefix": ("k TEXT, PRIMARY KEY (k(1))", 2 * [({"k": "ab"}, change({"k": "ab"}))], (("ab",),)),
     "nulls": ("k INT UNIQUE", [({"k": None}, change({"k": None})), ({"k": None}, None)], ((None,),)),
     "other_key": ("a INT PRIMARY KEY, b INT", [({"a": 1, "b": 1}, change({"a": 1, "b": 1}))], r"key .* is \(a, b\)"),

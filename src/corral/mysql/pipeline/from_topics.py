@@ -18,7 +18,7 @@ from corral.kafka.client.librdkafka import make_consumer
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.mysql.binlog.positions import Position
 from corral.mysql.checks.task import check_task
-from corral.mysql.errors import PurgedError, ReplicationError, UnreachableError
+from corral.mysql.errors import CollisionError, PurgedError, ReplicationError, UnreachableError
 from corral.mysql.findings import raise_for_errors
 from corral.mysql.pipeline.record_applier import RecordApplier
 from corral.mysql.pipeline.run import Replication
@@ -49,6 +49,11 @@ _WAIT_S: Final = 0.25
 _REFRESH_S: Final = 5.0
 """How often the brokers are asked for new topics and partitions. That also proves that they are there."""
 _PREFETCH_KB: Final = 16 * 1024
+_COLLIDED: Final = (
+    "two rows have the same value in a unique key of the target, as when a value moves between partitions or records"
+    " are repeated: make that key a plain index there, or give a primary key the collation utf8mb4_bin, and start the"
+    " task again"
+)
 
 log = logging.getLogger("corral.replicator")
 
@@ -79,6 +84,8 @@ class TopicReplication(Replication):
             follower.skips, self._start, self._skips = self._skips, None, False
             while not self._stopped.is_set():
                 follower.step()
+        except CollisionError as error:
+            raise ReplicationError(f"{_COLLIDED}: {error.statement}") from error
         except ConfigError as error:
             raise ReplicationError(str(error)) from error
         except (ClientError, KafkaException) as error:
@@ -235,6 +242,8 @@ class _Follower:
                 self._target.flush()
         except (ValueError, ReplicationError) as error:
             problem = f"the record {message.topic()}:{message.partition()}:{message.offset()}: {error}"
+            if not self.skips and isinstance(error, CollisionError):
+                raise
             if not self.skips:
                 raise ReplicationError(problem) from error
             log.warning("left out %s", problem)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
 
-from corral.mysql.errors import ConflictError, ReplicationError
+from corral.mysql.errors import CollisionError, ConflictError
 from corral.mysql.schema.json_expressions import SUBQUERY
 from corral.mysql.sinks.database.row_statements import COLLISION, RowStatement
 
@@ -51,10 +51,7 @@ def run_batch(connection: Any, statements: Sequence[RowStatement | bytes]) -> in
     except pymysql.OperationalError as error:
         if error.args[0] != COLLISION:
             raise
-        raise ReplicationError(
-            "different rows of the source have the same value in a unique key of the target: drop that key there, or"
-            f" give its columns the source's collation, and start the task again: {_shown(texts[done])}"
-        ) from error
+        raise CollisionError(_shown(texts[done])) from error
     return met
 
 

@@ -233,6 +233,14 @@ class RowWriter:
         """Delete a row."""
         return self._for_row(b"DELETE FROM " + self._name + b" WHERE ", row)
 
+    def delete_exactly(self, row: Row) -> RowStatement:
+        """Delete a row, but not one whose key is only equal by its collation, as 'A' is to 'a'."""
+        texts = [_same(each, self._known(row, each)) for each in self._key if each.column.charset is not None]
+        if not texts:
+            return self.delete(row)
+        condition = b" AND ".join([self.key_condition(row), *texts])
+        return RowStatement(b"DELETE FROM " + self._name + b" WHERE ", [condition], b" OR ")
+
     def _for_row(self, head: bytes, row: Row) -> RowStatement:
         if len(self._key) == 1 and not self._compares_rows:
             (key,) = self._key
@@ -299,7 +307,9 @@ def _same(each: _Field, value: Any) -> bytes:
     if value is None:
         return each.name + b" IS NULL"
     if each.column.kind is Kind.STRING and each.column.charset is not None:
-        return b"CAST(" + each.name + b" AS BINARY) = CAST(" + literal + b" AS BINARY)"
+        # The literal may be in another character set than the column.
+        converted = b"CONVERT(%s USING %s)" % (literal, each.column.charset.encode())
+        return b"CAST(%s AS BINARY) = CAST(%s AS BINARY)" % (each.name, converted)
     if each.column.kind is Kind.JSON:
         # By its text, too: older versions wrote dates and binary values as strings.
         document = b"CAST(%s AS JSON)" % literal

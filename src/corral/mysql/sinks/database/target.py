@@ -351,7 +351,7 @@ class Target:
         """Write or delete a row, whether the table has its key or not. Rows of other tables may come later."""
         self._set(b"foreign_key_checks", b"0")
         if is_deleted:
-            statement = writer.delete(row)
+            statement = writer.delete_exactly(row)
             statement.counts = not writer.has_key
         else:
             self._set_mode(writer.has_enum_error([row]))

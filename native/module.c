@@ -3,7 +3,7 @@
 
 /* The same number stands in `corral/system/native.py`. To be raised in both with each change of what Python sees:
  * functions, arguments, results, and the slots that are read. */
-enum { INTERFACE = 23 };
+enum { INTERFACE = 24 };
 
 static struct PyModuleDef definition = {
     PyModuleDef_HEAD_INIT,
@@ -17,6 +17,7 @@ PyMODINIT_FUNC PyInit__native(void) {
         add_acl,
         add_answers,
         add_append,
+        add_binlog_batches,
         add_broker_objects,
         add_clients,
         add_connection,

@@ -78,10 +78,14 @@ static inline int set_number(PyObject *object, Slot slot, int64_t value) {
 /* A tuple that takes the references. NULL if one of them is. */
 PyObject *take_tuple(PyObject **items, Py_ssize_t count);
 
+/* A named tuple that takes the references. NULL if one of them is. Its constructor in Python would take too long. */
+PyObject *take_named_tuple(PyTypeObject *type, PyObject **items, Py_ssize_t count);
+
 /* Add the functions of the files to the module. */
 int add_acl(PyObject *module);
 int add_answers(PyObject *module);
 int add_append(PyObject *module);
+int add_binlog_batches(PyObject *module);
 int add_broker_objects(PyObject *module);
 int add_clients(PyObject *module);
 int add_connection(PyObject *module);

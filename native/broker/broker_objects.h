@@ -219,9 +219,6 @@ static inline int drop_result(PyObject *result) {
     return result ? 0 : -1;
 }
 
-/* A named tuple that takes the references. NULL if one of them is. Its constructor in Python would take too long. */
-PyObject *take_named_tuple(PyTypeObject *type, PyObject **items, Py_ssize_t count);
-
 #define NAMED_TUPLE(type, ...) \
     take_named_tuple(type, (PyObject *[]){__VA_ARGS__}, sizeof((PyObject *[]){__VA_ARGS__}) / sizeof(PyObject *))
 #define TUPLE(...) NAMED_TUPLE(&PyTuple_Type, __VA_ARGS__)

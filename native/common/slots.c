@@ -29,3 +29,24 @@ PyObject *take_tuple(PyObject **items, Py_ssize_t count) {
     }
     return tuple;
 }
+
+PyObject *take_named_tuple(PyTypeObject *type, PyObject **items, Py_ssize_t count) {
+    if (type == &PyTuple_Type) return take_tuple(items, count);
+    PyObject *tuple = type->tp_alloc(type, count);
+    bool is_whole = tuple;
+    for (Py_ssize_t i = 0; i < count; i++) {
+        is_whole &= items[i] != NULL;
+        if (tuple)
+            PyTuple_SET_ITEM(tuple, i, items[i]);
+        else
+            Py_XDECREF(items[i]);
+    }
+    if (!is_whole) {
+        Py_XDECREF(tuple);
+        return NULL;
+    }
+#if PY_VERSION_HEX >= 0x030E0000
+    ((PyTupleObject *)tuple)->ob_hash = -1; /* not computed yet */
+#endif
+    return tuple;
+}

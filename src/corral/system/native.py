@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from types import ModuleType
 
-INTERFACE: Final = 23
+INTERFACE: Final = 24
 """The same number stands in ``native/module.c``; see there."""
 
 

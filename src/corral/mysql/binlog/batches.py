@@ -2,6 +2,7 @@
 
 Applications mostly commit a row or two. Event by event, Python would spend ten times as long on passing on the five
 events of such a transaction as on its row. Whatever is unusual or damaged ends the batch, and is left to ``Decoder``.
+``native/mysql/binlog_batches.c`` has the same loop.
 """
 
 from __future__ import annotations
@@ -25,13 +26,12 @@ from corral.mysql.binlog.decoder import (
     Decoder,
     server_uuid,
 )
-from corral.mysql.binlog.events import Batch, Header, Transaction
+from corral.mysql.binlog.events import Batch, Header, Rows, Transaction
 from corral.mysql.errors import HopelessError
+from corral.system.native import NATIVE
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-
-    from corral.mysql.binlog.events import Rows
 
 STARTS: Final = frozenset({GTID, ANONYMOUS_GTID, MARIADB_GTID})
 """The types of the events with which a batch can begin."""
@@ -48,6 +48,10 @@ _NOT_ORDINARY: Final = 0x01 | 0x40 | 0x80
 _STATEMENT_TEXTS: Final = (29, 160)
 _LARGE_EVENT: Final = 4096
 """Its transaction may not end in the buffer. Then the rows would be decoded twice."""
+_ENDING_ERRORS: Final = (HopelessError, *DAMAGE)
+
+if NATIVE is not None:
+    NATIVE.use_binlog_classes(Header, Transaction, Rows, bytes(ROWS), _ENDING_ERRORS)
 
 
 class BatchDecoder(Decoder):
@@ -56,16 +60,22 @@ class BatchDecoder(Decoder):
     def decode_batch(self, data: bytes, at: int, end: int, *, by_gtids: bool) -> tuple[Batch | None, int]:
         """The ordinary transactions that are whole between two offsets, and the offset after the last of them."""
         batch = Batch([])
-        with suppress(HopelessError, *DAMAGE):
-            for reached in self._read(data, at, end, batch, by_gtids=by_gtids):
-                at = reached
+        if NATIVE is not None:
+            state = self._has_checksums, self._file, self._tables, self._layouts
+            batch.transactions, batch.offset, batch.latest_s, at = NATIVE.read_binlog_batch(
+                data, at, end, by_gtids, *state, self._map_table, self._rows
+            )
+        else:
+            with suppress(*_ENDING_ERRORS):
+                for reached in self._read(data, at, end, batch, by_gtids=by_gtids):
+                    at = reached
         self._tables.clear()
         return batch if batch.transactions else None, at
 
     def _read(self, data: bytes, at: int, end: int, batch: Batch, *, by_gtids: bool) -> Iterator[int]:
         """Add transactions with consecutive GTIDs, and yield the offset after each."""
         unpack, new_tuple, file, transactions = _PACKET.unpack_from, tuple.__new__, self._file, batch.transactions
-        checksum_size = 4 * self._has_checksums
+        has_checksums = self._has_checksums
         transaction: Transaction | None = None
         changes: list[Rows] = []
         origin, next_number, prefix, needs_begin = None, 0, "", False
@@ -77,9 +87,10 @@ class BatchDecoder(Decoder):
             if status or high or at > end or size > _LARGE_EVENT or packet != size + 1:
                 return
             event = data[start:at]
-            if checksum_size and crc32(event) != CRC_RESIDUE:
-                return
-            size -= checksum_size
+            if has_checksums:
+                if crc32(event) != CRC_RESIDUE:
+                    return
+                event = event[:-4]
             if transaction is None:
                 gtid = committed_at_us = None
                 if kind == MARIADB_GTID:
@@ -99,26 +110,26 @@ class BatchDecoder(Decoder):
                 else:
                     return
                 needs_begin = kind != MARIADB_GTID
-                if needs_begin and size >= 68:
+                if needs_begin and len(event) >= 68:
                     committed_at_us = _COMMITTED_AT.unpack_from(event)[0] >> 8 & (1 << 55) - 1
                 if timestamp > batch.latest_s:
                     batch.latest_s = timestamp
                 name = gtid if by_gtids and gtid else f"{file}:{_POSITION.unpack_from(event)[0]}"
                 transaction, changes = Transaction(name, file, gtid, committed_at_us), []
             elif needs_begin:
-                if kind != QUERY or not event.endswith(b"\0BEGIN", 0, size):
+                if kind != QUERY or not event.endswith(b"\0BEGIN"):
                     return
                 (transaction.thread,), needs_begin = _THREAD.unpack_from(event), False
             elif kind == TABLE_MAP:
-                if (table_map := event[19:size]) != last_map:
+                if (table_map := event[19:]) != last_map:
                     last_map = table_map
-                    self._map_table(event[:size])
+                    self._map_table(event)
             elif kind == XID:
                 transactions.append((transaction, changes))
                 transaction, (batch.offset,) = None, _POSITION.unpack_from(event)
                 yield at
             elif kind in ROWS:
-                if (rows := self._rows(new_tuple(Header, HEADER.unpack_from(event)), event[:size])) is not None:
+                if (rows := self._rows(new_tuple(Header, HEADER.unpack_from(event)), event)) is not None:
                     changes.append(rows)
             elif kind not in _STATEMENT_TEXTS:
                 return

@@ -74,7 +74,7 @@ _UNSUPPORTED: Final = {
 
 _Layout: TypeAlias = "tuple[bytes, int, Reader, Change, bool, bool, bool]"
 """What is the same in most events of a table: the bytes between the header and the rows, their end, the function for
-the rows, and four fields of ``Rows``. A plain tuple unpacks faster than a named one."""
+the rows, and four fields of ``Rows``. A plain tuple unpacks faster than a named one. The C extension reads it, too."""
 
 
 class Decoder:

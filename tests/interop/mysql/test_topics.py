@@ -25,10 +25,9 @@ from corral.mysql.sinks import topic_sink
 from corral.mysql.sinks.base import Checkpoint, SinkContext
 from corral.mysql.sinks.topic_sink import TopicSink
 from corral.testing import Broker
-from tests.interop.mysql.test_webhook import Memory
 from tests.support.interop.databases import Database
 from tests.support.interop.peers import LOOPBACK
-from tests.support.interop.replicated import LIMIT_S, Task, content
+from tests.support.interop.replicated import LIMIT_S, Memory, Task, content
 from tests.support.mysql.columns import COLUMNS, definition, inserts
 from tests.support.waiting import wait_until
 

@@ -18,7 +18,7 @@ from corral.mysql.schema.selection import Selection
 from corral.mysql.settings import TaskSettings, Webhook
 from tests.support.interop.databases import Database
 from tests.support.interop.peers import LOOPBACK
-from tests.support.interop.replicated import LIMIT_S, Task
+from tests.support.interop.replicated import LIMIT_S, Memory, Task
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -93,20 +93,6 @@ def receiving() -> Iterator[Receiver]:
         finally:
             server.shutdown()
             thread.join()
-
-
-class Memory:
-    """Notes of which some are lost, as when the replicator is killed."""
-
-    def __init__(self) -> None:
-        self.stored = ""
-
-    def read(self) -> str:
-        return self.stored
-
-    def write(self, text: str, *, now: bool) -> None:
-        if now:
-            self.stored = text
 
 
 def until(condition: Callable[[], bool], task: Task) -> None:

@@ -29,6 +29,20 @@ def address(database: Database) -> Address:
     return Address(database.host, database.port, "corral", PASSWORD)
 
 
+class Memory:
+    """Notes of which some are lost, as when the replicator is killed."""
+
+    def __init__(self) -> None:
+        self.stored = ""
+
+    def read(self) -> str:
+        return self.stored
+
+    def write(self, text: str, *, now: bool) -> None:
+        if now:
+            self.stored = text
+
+
 class Task:
     """Runs while the ``with`` block does. It can be started again."""
 

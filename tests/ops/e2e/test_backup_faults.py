@@ -14,7 +14,7 @@ from corral.kafka.records.batch import Record, build_batch
 from corral.move.group_offsets import describe_unseen_groups
 from corral.move.inventory import change_settings, describe_unseen
 from corral.ops.backup import records, sequences
-from corral.ops.backup.archive import PLAIN_BATCHES, Archive, RecordObject
+from corral.ops.backup.archive import BATCHES, COMPLETE, PLAIN_BATCHES, Archive, RecordObject
 from corral.ops.backup.saving import Backup
 from corral.testing import Broker, Server
 from tests.support.kafka.random_cluster import LIMIT_S, MONTH_AGO_MS, command, delete_records, producer_of, settings_of
@@ -64,6 +64,10 @@ def test_a_file_that_has_lost_its_content_is_saved_again(brokers, tmp_path):
     command("backup", tmp_path, "-b", source.address, "--topic", "torn")
     (tmp_path / "complete.json").unlink()
     next(tmp_path.rglob("*.zst")).write_bytes(b"")
+    assert "Saved 10 records" in command("backup", tmp_path, "-b", source.address)
+    # The object before it is gone.
+    (tmp_path / "complete.json").unlink()
+    next(tmp_path.rglob("*.zst")).rename(tmp_path / RecordObject("torn", 0, range(5, 10), BATCHES).name)
     assert "Saved 10 records" in command("backup", tmp_path, "-b", source.address)
 
 
@@ -156,7 +160,7 @@ def test_a_restore_repeats_no_record_after_errors(brokers, tmp_path):
     assert values(target, "retried") == expected
 
 
-@pytest.mark.parametrize("fault", ["lost", "changed", "cut"])
+@pytest.mark.parametrize("fault", ["lost", "changed", "cut", "checksums"])
 def test_the_check_finds_what_would_stop_a_restore(brokers, tmp_path, monkeypatch, fault):
     source, _ = brokers
     source.create_topic(fault)
@@ -164,7 +168,9 @@ def test_the_check_finds_what_would_stop_a_restore(brokers, tmp_path, monkeypatc
     put, put_batches = Archive.put, records.PartitionSaver._put
 
     def put_badly(archive, name, data):
-        if fault != "lost" or not name.startswith("records/"):
+        if name == COMPLETE:
+            put(archive, name, data[:-1])
+        elif fault != "lost" or not name.startswith("records/"):
             put(archive, name, data[:-1] if fault == "changed" and name.startswith("records/") else data)
 
     monkeypatch.setattr(Archive, "put", put_badly)
@@ -173,7 +179,7 @@ def test_the_check_finds_what_would_stop_a_restore(brokers, tmp_path, monkeypatc
             records.PartitionSaver, "_put", lambda saver, name, data: put_batches(saver, name, data[:-1])
         )
     output = command("backup", tmp_path, "-b", source.address, "--topic", fault, status=1)
-    assert {"lost": "ends at offset 0, not 10", "changed": "differs", "cut": "ends within a batch"}[fault] in output
+    assert {"lost": "ends at offset 0, not 10", "cut": "ends within a batch"}.get(fault, "differs") in output
     assert not (tmp_path / "complete.json").exists()
 
 

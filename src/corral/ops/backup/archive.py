@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
 from corral.kafka.protocol.partitions import TopicPartition
-from corral.kafka.tiers.stores import Bucket, Folder, Store, check_location
+from corral.kafka.tiers.stores import Bucket, Folder, Store, StoreError, check_location
 from corral.system.disk.filesystem import sync_path
 
 if TYPE_CHECKING:
@@ -178,6 +178,12 @@ class RecordingArchive(Archive):
     def finish(self) -> None:
         """Write the checksums, which mark the end of the backup."""
         self.put(COMPLETE, json.dumps(dict(sorted(self._seen.items())), indent=1).encode())
+        try:
+            self.get(COMPLETE)
+        except (BackupError, StoreError):
+            # Otherwise the next attempt would take the backup for finished.
+            self.delete(COMPLETE)
+            raise
 
 
 def describe_object(data: bytes) -> dict[str, Any]:

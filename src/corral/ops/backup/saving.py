@@ -17,9 +17,10 @@ from corral.ops.backup.records import PartitionSaver, inspect_topic
 from corral.ops.backup.znodes import SavedZnodes, save_znodes
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
+    from collections.abc import Callable, Collection, Container, Sequence
 
     from corral.kafka.client.properties import ClientProperties
+    from corral.ops.backup.archive import RecordObject
     from corral.ops.backup.znodes import Service
 
 
@@ -29,6 +30,15 @@ class Checked(NamedTuple):
     records: int
     missing: list[str]
     """A message for everything that could not be saved."""
+
+
+def _count_whole(objects: Sequence[RecordObject], position: int, empty: Container[str]) -> int:
+    """How many objects a partition continues after. A crash can leave one empty, and a damaged one may be removed."""
+    for index, stored in enumerate(objects):
+        if stored.offsets.start != position or (stored.name in empty and stored.suffix != DELETED):
+            return index
+        position = stored.offsets.stop
+    return len(objects)
 
 
 class Backup:
@@ -105,11 +115,12 @@ class Backup:
         """Save the records that no object has yet."""
         saved = record_objects(self._archive.names())
         empty = self._archive.empty_names()
-        for objects in saved.values():
-            # A crash can leave a file without its content. The partition continues from there.
-            torn = [index for index, stored in enumerate(objects) if stored.name in empty and stored.suffix != DELETED]
-            while torn and len(objects) > torn[0]:
-                self._archive.delete(objects.pop().name)
+        for topic in self.plan.topics:
+            for partition, (first, _) in enumerate(topic.partitions):
+                objects = saved[TopicPartition(topic.name, partition)]
+                whole = _count_whole(objects, first, empty)
+                while len(objects) > whole:
+                    self._archive.delete(objects.pop().name)
 
         async def save(source: ClientProperties) -> None:
             for topic in self.plan.topics:
@@ -128,7 +139,10 @@ class Backup:
         records = 0
         missing = SavedZnodes(archive.get(ZNODES)).missing() if plan.has_znodes else []
         for topic in plan.topics:
-            contents = inspect_topic(archive, topic, objects, topic.effective, advance, parses=True)
+            try:
+                contents = inspect_topic(archive, topic, objects, topic.effective, advance, parses=True)
+            except BackupError as error:
+                raise BackupError(f"{error}. Remove what is damaged, and run the command again") from None
             records += contents.records
             missing += contents.missing
         archive.finish()

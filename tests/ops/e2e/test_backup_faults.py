@@ -241,6 +241,8 @@ def test_sequential_znodes_go_on_after_the_restored_ones(tmp_path, monkeypatch):
         for path in [client.create("/queue/job-", sequence=True, makepath=True) for _ in range(5)][:2]:
             client.delete(path)
         client.create("/days/1700000000", makepath=True)
+        client.set_acls("/queue", [make_acl("world", "anyone", read=True, create=True)])
+        client.set_acls("/", [make_acl("world", "anyone", read=True)])
         client.stop()
         client.close()
         command("backup", tmp_path, "--coordination", old.address)
@@ -248,8 +250,9 @@ def test_sequential_znodes_go_on_after_the_restored_ones(tmp_path, monkeypatch):
         with monkeypatch.context() as patch:
             patch.setattr(sequences, "_STEPS_MAX", 1)
             assert "Missing: new sequential znodes below /queue " in command(*restore, status=3)
+        new.clear()
         for _ in range(2):
-            command(*restore)
+            assert "these keep their other data or ACL: /\n" in command(*restore)
         assert new.tree() == old.tree()
         assert "job-0000000005" in command("shell", "--server", new.address, "create", "-s", "/queue/job-")
 

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 _INCOMPLETE: Final = 3
 """The exit status when everything possible was done, and something is missing."""
 
+_PATHS_SHOWN: Final = 10
 _BROKER_OPTIONS: Final = "--bootstrap-server --command-config"
 _ERRORS: Final = (BackupError, MoveError, StoreError)
 _COORDINATION: Final = click.option(
@@ -178,8 +179,13 @@ def restore(
         def write_znodes(title: str, *, dry_run: bool) -> None:
             if znodes is not None and coordination is not None:
                 service, is_joint = Service(coordination, client_configuration), bool(plan.topics)
-                tally = znodes.restore(service, acl, overwrite=overwrite, without_brokers=is_joint, dry_run=dry_run)
+                tally, kept = znodes.restore(
+                    service, acl, overwrite=overwrite, without_brokers=is_joint, dry_run=dry_run
+                )
                 click.echo(f"{title}: {tally}")
+                if dry_run and kept:
+                    paths = printable(", ".join(kept[:_PATHS_SHOWN])) + (", and more" if kept[_PATHS_SHOWN:] else "")
+                    click.echo(f"Warning: without --overwrite, these keep their other data or ACL: {paths}", err=True)
                 if not dry_run:
                     _print_missing(tally.complaints)
                     missing.extend(tally.complaints)

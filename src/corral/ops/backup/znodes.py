@@ -25,7 +25,7 @@ from corral.subtrees.writing import Existing, Outcome, Tally, Writer, is_same_ac
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
+    from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Container, Mapping, Sequence
     from pathlib import Path
 
 T = TypeVar("T")
@@ -201,11 +201,11 @@ class SavedZnodes:
 
     def restore(
         self, service: Service, acl: Sequence[client.Acl], *, overwrite: bool, without_brokers: bool, dry_run: bool
-    ) -> Tally:
-        """Create the znodes. Existing ones stay as they are, unless ``overwrite``. Raises BackupError.
+    ) -> tuple[Tally, list[str]]:
+        """Create the znodes. Also returns those that exist and differ: they stay, unless ``overwrite``.
 
         ``acl`` replaces ACLs with hidden password hashes. ``without_brokers`` leaves out what brokers write when their
-        topics are created again.
+        topics are created again. Raises BackupError.
         """
         tally = Tally()
         entries = []
@@ -216,11 +216,11 @@ class SavedZnodes:
                 entries.append(entry._replace(acl=acl or _locked(entry.acl)) if hides_passwords(entry.acl) else entry)
         policy = Policy(existing=Existing.OVERWRITE if overwrite else Existing.MERGE, dry_run=dry_run)
         numbers = next_numbers((entry.path for entry in entries), self._counters)
-        service.run(lambda zookeeper: _restore(zookeeper, entries, numbers, policy, tally))
+        kept = service.run(lambda zookeeper: _restore(zookeeper, entries, numbers, policy, tally))
         if (quotas := self._quotas) and not dry_run:
             # After the znodes, which may exceed a hard limit that was set later.
             tally.complaints += service.run(lambda zookeeper: restore_limits(zookeeper, quotas, overwrite=overwrite))
-        return tally
+        return tally, kept
 
 
 def _locked(acl: Sequence[client.Acl]) -> list[client.Acl]:
@@ -239,8 +239,9 @@ def _without_brokers(entries: Sequence[Entry]) -> list[Entry]:
 
 async def _restore(
     zookeeper: client.Client, entries: Sequence[Entry], numbers: Mapping[str, int], policy: Policy, tally: Tally
-) -> None:
-    drafts = await _drafts(zookeeper, entries, is_overwriting=policy.existing is Existing.OVERWRITE)
+) -> list[str]:
+    """Returns the paths that were kept."""
+    drafts = await _drafts(zookeeper, entries, numbers, is_overwriting=policy.existing is Existing.OVERWRITE)
     # The writer reads a znode before it decides, which the ACL of an earlier restore may forbid.
     _, closed = await _ask_all(zookeeper.get_acl, [entry.path for entry in entries])
     if closed and policy.existing is Existing.OVERWRITE:
@@ -253,9 +254,15 @@ async def _restore(
             if entry.path not in skipped:
                 yield drafts.get(entry.path, entry)
 
-    await Writer(zookeeper, policy.existing, tally, dry_run=policy.dry_run).write(to_write())
+    kept = list(closed)
+
+    def note(entry: Entry, outcome: Outcome) -> None:
+        if outcome is Outcome.KEPT:
+            kept.append(entry.path)
+
+    await Writer(zookeeper, policy.existing, tally, dry_run=policy.dry_run, on_outcome=note).write(to_write())
     if policy.dry_run:
-        return
+        return kept
     # While the drafts still let this client create children.
     for parent, number in numbers.items():
         if problem := await advance_counter(zookeeper, parent, number):
@@ -266,13 +273,17 @@ async def _restore(
                 await zookeeper.set(entry.path, entry.data)
             if not is_same_acl(drafts[entry.path].acl, entry.acl):
                 await zookeeper.set_acl(entry.path, entry.acl)
+    return kept
 
 
-async def _drafts(zookeeper: client.Client, entries: Sequence[Entry], *, is_overwriting: bool) -> Mapping[str, Entry]:
+async def _drafts(
+    zookeeper: client.Client, entries: Sequence[Entry], numbered: Container[str], *, is_overwriting: bool
+) -> Mapping[str, Entry]:
     """First forms of the znodes that one create request cannot restore. Their data and ACL are set at the end.
 
-    The ACL of a parent may forbid this client to create its children. And data that fitted into a setData request may
-    not fit into a create request, which also has the ACL.
+    The ACL of a parent may forbid this client to create its children, or to delete those that advance the counter of a
+    ``numbered`` one. And data that fitted into a setData request may not fit into a create request, which also has the
+    ACL.
     """
     encoder = Encoder(zookeeper.settings.chroot)
     parents = {parent_of(entry.path) for entry in entries if entry.path != "/"}
@@ -282,15 +293,17 @@ async def _drafts(zookeeper: client.Client, entries: Sequence[Entry], *, is_over
         if len(encoder.create(entry.path, entry.data, acl=entry.acl)[1]) + _HEADER_BYTES
         > zookeeper.settings.max_request_bytes
     }
-    locked = [
-        entry for entry in entries if entry.path in large or (entry.path in parents and not _may_create(entry.acl))
-    ]
+
+    def may_fill(entry: Entry, identities: Collection[client.Identity] = ()) -> bool:
+        return all(_allows(entry.acl, each, identities) for each in ("cd" if entry.path in numbered else "c"))
+
+    locked = [entry for entry in entries if entry.path in large or (entry.path in parents and not may_fill(entry))]
     identities = await _identities(zookeeper) if locked else []
     own = _own_access(identities)
     present, closed = await _ask_all(zookeeper.get_acl, [entry.path for entry in locked])
     drafts = {}
     for entry in locked:
-        if entry.path in closed or (entry.path not in large and (not own or _may_create(entry.acl, identities))):
+        if entry.path in closed or (entry.path not in large and (not own or may_fill(entry, identities))):
             continue
         draft = entry._replace(data=b"" if entry.path in large else entry.data, acl=[*entry.acl, *own])
         there = present.get(entry.path)
@@ -309,13 +322,13 @@ async def _identities(zookeeper: client.Client) -> Sequence[client.Identity]:
         return []
 
 
-def _may_create(acl: Sequence[client.Acl], identities: Collection[client.Identity] = ()) -> bool:
-    """Whether an ACL lets a client create children."""
+def _allows(acl: Sequence[client.Acl], permission: str, identities: Collection[client.Identity]) -> bool:
+    """Whether an ACL gives a client a permission."""
     return any(
         entry.scheme == "world"
         or (entry.scheme, entry.id.partition(":")[0] if entry.scheme == "digest" else entry.id) in identities
         for entry in acl
-        if "c" in entry.permissions and not entry.id.endswith(f":{_UNKNOWN_HASH}")
+        if permission in entry.permissions and not entry.id.endswith(f":{_UNKNOWN_HASH}")
     )
 
 

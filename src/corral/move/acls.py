@@ -60,6 +60,8 @@ def read_acls(
 
 def copy_acls(target: ClientProperties, rules: list[AclBinding]) -> None:
     """Add ACLs to the target, unless it has them. Raises ClientError."""
-    with_client(target, lambda client: create_acls(client, rules)).complete(
-        f"cannot create ACLs at {target.bootstrap_servers}"
-    )
+    results = with_client(target, lambda client: create_acls(client, rules))
+    try:
+        results.complete(f"cannot create ACLs at {target.bootstrap_servers}")
+    except ClientError as error:
+        raise error.about("", "; --no-rights leaves them out") from None

@@ -11,6 +11,7 @@ from kazoo.security import make_acl, make_digest_acl
 
 from corral.kafka.client.properties import ClientProperties
 from corral.kafka.records.batch import Record, build_batch
+from corral.move.copy import reading
 from corral.move.group_offsets import describe_unseen_groups
 from corral.move.inventory import change_settings, describe_unseen
 from corral.ops.backup import records, sequences
@@ -208,7 +209,7 @@ def test_znodes_that_the_client_cannot_see_completely(tmp_path):
 
 
 @pytest.mark.parametrize("has_begun", [False, True])
-def test_compaction_during_a_backup_neither_loses_nor_revives_a_key(brokers, tmp_path, has_begun):
+def test_compaction_during_a_backup_neither_loses_nor_revives_a_key(brokers, tmp_path, monkeypatch, has_begun):
     topic, target = f"table-{has_begun}", brokers[1]
     with Broker(log_cleaner_backoff_ms=20) as source:
         source.create_topic(topic, cleanup_policy="compact", segment_ms=1, delete_retention_ms=0)
@@ -229,7 +230,11 @@ def test_compaction_during_a_backup_neither_loses_nor_revives_a_key(brokers, tmp
 
         producer.flush()
         wait_until(is_compacted)
-        assert "intact" in command("backup", tmp_path, "-b", source.address)
+        # One batch a fetch, so that time passes between a record and the gap after it.
+        monkeypatch.setattr(reading, "FETCH_BYTES", 1)
+        output = command("backup", tmp_path, "-b", source.address)
+        assert "intact" in output
+        assert f"reading {topic}-0 took longer than its delete.retention.ms" in output
     command("restore", tmp_path, "-b", target.address, "--yes")
     assert {each.key: each.value for each in target.records(topic)} == {b"b": b"new", b"c": b"old", b"z": b"last"}
 

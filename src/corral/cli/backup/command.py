@@ -23,7 +23,7 @@ from corral.ops.backup.saving import Backup
 from corral.ops.backup.znodes import SavedZnodes, Service
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
 
     from corral.cli.messaging.cluster import Cluster
     from corral.kafka.client.properties import ClientProperties
@@ -46,6 +46,11 @@ _COORDINATION: Final = click.option(
 def _endpoint(cluster: Cluster) -> ClientProperties:
     cluster.check_access()
     return cluster.properties
+
+
+def _print_warnings(warnings: Iterable[str]) -> None:
+    for warning in warnings:
+        click.echo(f"Warning: {warning}", err=True)
 
 
 def _print_missing(messages: Sequence[str]) -> None:
@@ -88,14 +93,14 @@ def backup(
     with report_errors(*_ERRORS), explain_errors(cluster):
         job = Backup(destination, _endpoint(cluster) if has_topics else None, service, topics, wait)
         plan = job.plan
-        for warning in job.warnings:
-            click.echo(f"Warning: {warning}", err=True)
+        _print_warnings(job.warnings)
         if job.znode_count is not None:
             click.echo(f"Read {job.znode_count} znodes.")
         if job.is_continued:
             click.echo(f"Going on with the backup of {plan.made}.")
         with progress("saving records", job.offset_count, is_alone=True) as advance:
-            job.save_records(advance)
+            warnings = job.save_records(advance)
+        _print_warnings(warnings)
         with progress("checking", job.offset_count, is_alone=True) as advance:
             records, missing = job.finish(advance)
     if plan.has_topics:
@@ -191,8 +196,7 @@ def restore(
                     missing.extend(tally.complaints)
 
         write_znodes("  znodes", dry_run=True)
-        for warning in znodes.warnings() if znodes else ():
-            click.echo(f"Warning: {warning}", err=True)
+        _print_warnings(znodes.warnings() if znodes else ())
         _print_missing(missing)
         if dry_run:
             return
@@ -218,5 +222,4 @@ def _preview(job: TopicRestore) -> None:
         click.echo(f"  {verb} topic {name}: {topic.new.partitions} partitions, up to {topic.contents.records} records")
     for group in job.groups:
         click.echo(f"  commit the offsets of group {printable(group.name)}")
-    for warning in job.warnings:
-        click.echo(f"Warning: {warning}", err=True)
+    _print_warnings(job.warnings)

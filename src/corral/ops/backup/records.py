@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 
     from corral.kafka.client.properties import ClientProperties
     from corral.move.copy.batches import Copied
+    from corral.move.copy.reading import Chunk
     from corral.ops.backup.archive import Archive
     from corral.ops.backup.plan import Plan, Topic
 
@@ -67,14 +68,20 @@ class PartitionSaver:
         """The batches between the start and the position."""
         self._waiting_bytes = 0
         self._has_gaps = False
+        self._oldest_read: datetime | None = None
+        """When the first of the saved records was read, at the earliest."""
+        self.may_revive_keys = False
+        """Whether a gap may be the tombstone of a record that was saved before."""
 
     async def save(self, saved: Sequence[RecordObject]) -> None:
         """Continue after the objects of an earlier attempt. Raises BackupError, ClientError, MoveError, StoreError."""
-        if saved and saved[-1].offsets.stop < self._end and self._may_lack_tombstones():
+        planned = datetime.fromisoformat(self._plan.made)
+        if saved and saved[-1].offsets.stop < self._end and self._may_lack_tombstones(planned):
             # The last ones first, so that the rest has no gap if this is interrupted.
             for stored in reversed(saved):
                 await asyncio.to_thread(self._archive.delete, stored.name)
         elif saved:
+            self._oldest_read = planned
             self._advance(saved[-1].offsets.stop - self._start)
             self._start = self._position = saved[-1].offsets.stop
         while self._position < self._end:
@@ -82,9 +89,9 @@ class PartitionSaver:
             if self._position >= self._end:
                 await self._store(BATCHES)
 
-    def _may_lack_tombstones(self) -> bool:
-        """Whether compaction has had the time to remove the tombstones of records that were saved."""
-        age_ms = (datetime.now(UTC) - datetime.fromisoformat(self._plan.made)).total_seconds() * 1000
+    def _may_lack_tombstones(self, read_at: datetime) -> bool:
+        """Whether compaction has had the time to remove the tombstones of records that were read then."""
+        age_ms = (datetime.now(UTC) - read_at).total_seconds() * 1000
         return self._topic.is_compacted and age_ms > int(self._topic.effective.get("delete.retention.ms", _DAY_MS))
 
     async def _read(self) -> None:
@@ -97,7 +104,7 @@ class PartitionSaver:
                     for chunk in await reader.next(_WAIT_S):
                         if chunk.deleted:
                             await self._store(BATCHES)
-                        self._has_gaps |= chunk.has_gaps
+                        self._note_gaps(chunk)
                         self._waiting += [batch.data for batch in chunk.batches]
                         self._waiting_bytes += sum(len(batch.data) for batch in chunk.batches)
                         self._advance(chunk.position - self._position)
@@ -107,6 +114,13 @@ class PartitionSaver:
         except ClientError as error:
             if self._position == before or not error.is_retriable:
                 raise
+
+    def _note_gaps(self, chunk: Chunk) -> None:
+        self._has_gaps |= chunk.has_gaps
+        if self._oldest_read is None:
+            self._oldest_read = datetime.now(UTC) if chunk.batches else None
+        elif chunk.has_gaps:
+            self.may_revive_keys |= self._may_lack_tombstones(self._oldest_read)
 
     async def _store(self, suffix: str) -> None:
         """Write an object for the offsets up to the position. The reader goes on meanwhile."""

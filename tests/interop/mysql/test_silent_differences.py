@@ -216,6 +216,7 @@ def test_an_idle_source_whose_files_have_expired_is_followed(tmp_path, mysql, op
 def test_a_backlog_mixes_plain_partial_and_compressed_transactions(request, kind, mariadb):
     source, name = request.getfixturevalue(kind), f"mixed_{kind}"
     source.run(f"CREATE DATABASE {name}", f"CREATE TABLE {name}.t (id INT PRIMARY KEY, j JSON)")
+    source.run(f"CREATE TABLE {name}.without_json (v INT) SELECT 0 AS v")
     with Task(source, mariadb, name, include=(name,)) as task:
         task.catch_up()
     statements = [f"USE {name}"]
@@ -224,6 +225,7 @@ def test_a_backlog_mixes_plain_partial_and_compressed_transactions(request, kind
             f"SET binlog_transaction_compression = {number % 3 == 0}",
             f"SET binlog_row_value_options = '{'PARTIAL_JSON' * (number % 4 > 0)}'",
             f"INSERT INTO t VALUES ({number}, JSON_OBJECT('pad', REPEAT('x', 200), 'n', 0, 'l', JSON_ARRAY(1, 2)))",
+            "UPDATE without_json SET v = v + 1",
             f"UPDATE t SET j = JSON_REMOVE(JSON_SET(j, '$.n', {number}), '$.l[0]') WHERE id >= {number - number % 2}",
         ]
     source.run(*statements)

@@ -79,6 +79,7 @@ class _Source:
 
     def __init__(self, columns: Sequence[Column], *, is_partial: bool) -> None:
         self._columns = columns
+        self._is_partial = is_partial
         self._documents = [index for index, each in enumerate(columns) if is_partial and each.kind is Kind.JSON]
         """JSON columns of which the second image may have only changes."""
         self._images: Sequence[int] = ()
@@ -104,11 +105,11 @@ class _Source:
         """Add the lines that read one image. Returns the expression for its row."""
         add = self._lines.append
         found = [index for index in range(len(self._columns)) if present >> index & 1]
-        has_changes = bool(self._documents) and prefix == "v1_"
+        has_changes = self._is_partial and prefix == "v1_"
         if has_changes:
             bits = (len(self._documents) + 7) // 8
             add("  changed = 0")
-            # Options, of which only this one exists.
+            # Options, of which only this one exists. A table without JSON has them, too.
             add("  p += 1")
             add("  if d[p - 1] & 1:")
             add(f"   changed = int.from_bytes(d[p:p + {bits}], 'little')")

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import hashlib
 import json
+import logging
 import re
 from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Any, Final
+
+import pymysql
 
 from corral.mysql.binlog.positions import Position
 from corral.mysql.errors import ReplacedError, check_version
@@ -71,6 +74,10 @@ _TABLES: Final = (
         PRIMARY KEY (task, transaction, number)
     ) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COMMENT='{_COMMENT}{_VERSION}'""",
 )
+_REFUSED: Final = (1105, 1235)
+"""How Percona XtraDB Cluster and some versions of MariaDB Galera refuse GET_LOCK."""
+
+log = logging.getLogger("corral.replicator")
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +97,7 @@ class CheckpointStore:
     def __init__(self, task: str) -> None:
         self._task = text_literal(task)
         self._lock = f"'corral {hashlib.sha256(task.encode()).hexdigest()[:40]}'"
+        self._has_locks = True
         self._runner = 0
         self._file_identity = ""
 
@@ -124,8 +132,8 @@ class CheckpointStore:
         query(connection, f"UPDATE {_TASKS} SET runner = {self._runner} WHERE name = {self._task}")
         query(connection, "COMMIT")
         # A server completes a schema change whose client is gone. Until then the tables look as if it had not begun.
-        self._take_lock(connection)
-        query(connection, f"DO RELEASE_LOCK({self._lock})")
+        # In one statement, so that a process that stands still does not keep the lock.
+        self._wait(connection, f"IF(GET_LOCK({self._lock}, 3600), RELEASE_LOCK({self._lock}), 0)")
         tables = {
             TableName(schema.decode(), table.decode()): TableState(
                 Phase(state.decode()), rest and rest.decode(), int(copied)
@@ -146,15 +154,23 @@ class CheckpointStore:
 
     def begin_schema_change(self, connection: Connection[Any]) -> None:
         """Make the next runner wait until this session has ended. Raises ReplacedError."""
-        self._take_lock(connection)
+        # A process that stands still must not keep the next runner waiting.
+        query(connection, "SET SESSION wait_timeout = 40")
+        self._wait(connection, f"GET_LOCK({self._lock}, 3600)")
         runners = query(connection, f"SELECT 1 FROM {_TASKS} WHERE name = {self._task} AND runner = {self._runner}")
         self.check(len(runners))
 
-    def _take_lock(self, connection: Connection[Any]) -> None:
+    def _wait(self, connection: Connection[Any], locking: str) -> None:
         # The status of a task that waits shows this text.
-        statement = f"SELECT GET_LOCK({self._lock}, 3600) AS `the schema change of the run before must end`"
-        while query(connection, statement)[0][0] != b"1":
-            continue
+        statement = f"SELECT {locking} AS `the schema change of the run before must end`"
+        try:
+            while self._has_locks and query(connection, statement)[0][0] != b"1":
+                continue
+        except pymysql.DatabaseError as error:
+            if error.args[0] not in _REFUSED or "GET_LOCK" not in str(error.args[1]):
+                raise
+            self._has_locks = False
+            log.warning("after a crash, let a running schema change end before the task starts: %s", error.args[1])
 
     def read_position(self, connection: Connection[Any]) -> Position | None:
         """What the last commit has stored; None before the first start."""

@@ -64,7 +64,7 @@ class Pipeline:
         """The first report confirms the requests of this run, so it must not come before they are stored."""
         self._requested = snapshots
         self._is_selected = cache(settings.selection.has)
-        self._statements = LoggedStatements(source, settings.selection)
+        self._statements = LoggedStatements(source, settings.selection, sink.checkpoint.temporary)
         self._patterns = [list(settings.selection.include), list(settings.selection.exclude)]
         self._skips = skips
         self._is_skipping = False
@@ -281,8 +281,8 @@ class Pipeline:
 
     def _reach(self, gtid: str | None) -> None:
         read_from = self.read_from if self._is_replaying else next(iter(self._prepared_after.values()), None)
-        checkpoint = Checkpoint(self._position, dict(self._snapshot.pending), read_from, self._patterns, self._where)
-        self._sink.reach(checkpoint, gtid)
+        tables, temporary = dict(self._snapshot.pending), self._statements.temporary.stored
+        self._sink.reach(Checkpoint(self._position, tables, read_from, self._patterns, self._where, temporary), gtid)
 
     def _commit_if_due(self, *, has_more: bool) -> None:
         sink, snapshot = self._sink, self._snapshot

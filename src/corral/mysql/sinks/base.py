@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
     from corral.mysql.binlog.events import Batch, Event, Query, Rows, Transaction
     from corral.mysql.binlog.positions import Position
@@ -35,6 +35,8 @@ class Checkpoint:
     """``include`` and ``exclude`` at that time, if the sink stores them."""
     where: Mapping[str, str] = field(default_factory=dict)
     """The filters on values that the rows of the sink have passed."""
+    temporary: Sequence[str] = ()
+    """See :attr:`TemporaryTables.stored`."""
 
 
 class Notes(Protocol):

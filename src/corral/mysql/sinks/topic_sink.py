@@ -303,7 +303,8 @@ class TopicSink(RecordSink):
         check_version(self._metadata.get("version", 1), _VERSION, f"the topic {self._positions}")
         metadata = self._metadata
         position = found.position and found.position.with_file_identity(metadata.get("binlog", ""))
-        return replace(found, position=position, patterns=metadata.get("patterns"), where=metadata.get("where", {}))
+        where, temporary = metadata.get("where", {}), metadata.get("temporary", ())
+        return replace(found, position=position, patterns=metadata.get("patterns"), where=where, temporary=temporary)
 
     def _read_record(self, key: bytes, value: bytes | None, found: Checkpoint) -> Checkpoint:
         if key == self._name.encode():
@@ -511,6 +512,7 @@ class TopicSink(RecordSink):
             "binlog": position.file_identity,
         }
         metadata |= {"where": self._reached.where} if self._reached.where else {}
+        metadata |= {"temporary": self._reached.temporary} if self._reached.temporary else {}
         if metadata != self._metadata:
             self._metadata = metadata
             self._produce(self._positions, [(self._metadata_key, json.dumps(metadata).encode(), None)])

@@ -173,6 +173,7 @@ class WebhookSink(RecordSink):
             "read_from": checkpoint.read_from and checkpoint.read_from.to_json(),
             "patterns": checkpoint.patterns,
             "where": checkpoint.where,
+            "temporary": checkpoint.temporary,
             "first": self._first if self.ends_with is not None else self._sent + 1,
             "sent": self._sent,
             "ends_with": self.ends_with,
@@ -190,4 +191,5 @@ def _checkpoint(stored: Mapping[str, Any]) -> Checkpoint:
         Position.from_json(read_from).with_file_identity(binlog) if read_from else None,
         stored.get("patterns"),
         stored.get("where", {}),
+        stored.get("temporary", ()),
     )

@@ -11,8 +11,11 @@ from corral.mysql.schema.changes import Action, parse_statement
 from corral.mysql.schema.charsets import UTF8
 from corral.mysql.schema.dialects import with_portable_comments
 from corral.mysql.servers import text_literal
+from corral.mysql.source.temporary_tables import TemporaryTables
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from corral.mysql.binlog.events import Query
     from corral.mysql.schema.changes import Statement
     from corral.mysql.schema.selection import Selection, TableName
@@ -23,8 +26,6 @@ _INTRODUCED: Final = re.compile(rb"(?<![\w'\"`])(_(?:binary|utf8\w*|latin\d)\s*'
 """A literal whose bytes are in a character set of its own."""
 _EMPTIED: Final = re.compile(r"DELETE FROM (`(?:[^`]|``)+`\.`(?:[^`]|``)+`)")
 """What older servers log, also with binlog_format=ROW, for a MEMORY table that has lost its rows in a restart."""
-_USES_TEMPORARY: Final = 0x4
-"""The flag of a statement that may have used a temporary table."""
 _SHOWN: Final = 500
 
 log = logging.getLogger("corral.replicator")
@@ -33,13 +34,12 @@ log = logging.getLogger("corral.replicator")
 class LoggedStatements:
     """Reads the statements of a source."""
 
-    def __init__(self, source: Source, selection: Selection) -> None:
+    def __init__(self, source: Source, selection: Selection, temporary: Sequence[str] = ()) -> None:
         self._source = source
         self._selection = selection
         self._programs: dict[tuple[str, TableName], bool] = {}
         """Whether the source has a view, trigger or function, by the query and the name."""
-        self._temporary: set[tuple[int, int, TableName]] = set()
-        """Temporary tables, by server and session. Only sessions without binlog_format=ROW log them."""
+        self.temporary = TemporaryTables(temporary, is_mariadb=source.server.is_mariadb)
 
     def read(self, event: Query) -> Statement | None:
         """The statement of an event; None if it cannot have changed anything that is copied."""
@@ -48,7 +48,7 @@ class LoggedStatements:
         sql_mode = event.session.sql_mode or 0
         text = with_portable_comments(self._decoded(event), sql_mode, self._source.server)
         statement = parse_statement(text, event.schema, sql_mode, folds_names=self._source.folds_names)
-        if self._is_of_temporary_table(statement, event):
+        if self.temporary.follow(statement, event):
             return None
         if (emptied := _EMPTIED.fullmatch(text)) and self._source.engine(statement.tables[0]) == "MEMORY":
             statement = parse_statement(f"TRUNCATE {emptied[1]}", "", folds_names=self._source.folds_names)
@@ -56,6 +56,8 @@ class LoggedStatements:
             return statement if self._reach(statement) is not None else None
         if statement.action is Action.TRANSACTION or statement.is_temporary:
             return None
+        if self._is_like_temporary(statement, event):
+            statement.action = Action.UNKNOWN
         self._programs.clear()
         if statement.action is Action.OTHER:
             if self._selection.has_database(event.schema):
@@ -68,21 +70,12 @@ class LoggedStatements:
         is_relevant = statement.action is Action.UNKNOWN or any(map(self._selection.has, statement.tables))
         return statement if is_relevant else None
 
-    def _is_of_temporary_table(self, statement: Statement, event: Query) -> bool:
-        """Whether DDL has changed a temporary table. In its session, that hides a real one with the same name."""
-        keys = [(event.header.server_id, event.thread, each.name) for each in statement.mentions]
-        if statement.is_temporary and statement.action is Action.DROP_TABLE:
-            self._temporary.difference_update(keys)
-        elif statement.is_temporary:
-            self._temporary.add(keys[0])
-        elif statement.action in (Action.ALTER_TABLE, Action.TRUNCATE_TABLE) and keys[0] in self._temporary:
-            if not event.header.flags & _USES_TEMPORARY:
-                return False
-            for name in statement.moves.values():
-                self._temporary.discard(keys[0])
-                self._temporary.add((*keys[0][:2], name))
-            return True
-        return False
+    def _is_like_temporary(self, statement: Statement, event: Query) -> bool:
+        """Whether a copied table is made like a temporary one, for which the target would take the real one."""
+        if statement.action is not Action.CREATE_TABLE or not self._selection.has(statement.tables[0]):
+            return False
+        likes = [each.name for each in statement.mentions[1:] if not each.is_reference]
+        return any(self.temporary.has(name, event) and self._source.schema(name) for name in likes)
 
     def check(self, statement: Statement) -> None:
         """Raises ReplicationError if no target can follow a statement that :meth:`read` has returned."""
@@ -154,7 +147,8 @@ class LoggedStatements:
                         return f"{final}.{column}"
         for origin, final in moves.items():
             # A table whose name another one takes is the old one of an online schema change, and gets no more rows.
-            if selection.has(final) and origin not in moves.values():
+            # After a swap, both tables are in use.
+            if selection.has(final) and (origin not in moves.values() or final in moves):
                 for column in selection.hidden_patterns(origin):
                     if not selection.hidden_columns(final, [column]):
                         return f"{final}.{column}"

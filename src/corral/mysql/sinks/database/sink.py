@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
 from functools import cache
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.events import Change
 from corral.mysql.errors import ReplicationError
@@ -22,7 +23,7 @@ from corral.mysql.sinks.database.target import Target
 from corral.mysql.source.snapshot import Phase
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
     from corral.mysql.binlog.events import Batch, Event, Query, Rows, Transaction
     from corral.mysql.binlog.positions import Position
@@ -31,6 +32,9 @@ if TYPE_CHECKING:
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.sinks.base import Checkpoint, SinkContext
     from corral.mysql.source.snapshot import TableState
+
+_TEMPORARY: Final = "temporary tables"
+"""Their list is stored like a prepared transaction with this name."""
 
 
 class DatabaseSink(Sink):
@@ -66,7 +70,9 @@ class DatabaseSink(Sink):
         self._added = AddedTables(source, target, selection) if settings.first_copy and not settings.two_way else None
 
     def open(self) -> None:
-        self.checkpoint = self._target.take_over()
+        checkpoint = self._target.take_over()
+        self._temporary: Sequence[str] = [key for _, data in self.kept(_TEMPORARY) for key in json.loads(data)]
+        self.checkpoint = replace(checkpoint, temporary=self._temporary)
         self._where = self.checkpoint.where
         self._tables.load(self.checkpoint.tables)
         self._source.add_earlier_keys = self._cascades.add_keys_of_target
@@ -206,6 +212,10 @@ class DatabaseSink(Sink):
             if checkpoint.where != self._where:
                 self._target.store_filters(checkpoint.where)
             self._where = checkpoint.where
+        if checkpoint.temporary != self._temporary:
+            self._temporary = checkpoint.temporary
+            self.forget(_TEMPORARY)
+            self.keep(_TEMPORARY, 0, b"", json.dumps(self._temporary).encode())
         self._target.position = replace(checkpoint.position, announced=self._loops.announced)
 
     def commit(self) -> None:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import glob
 import time
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
@@ -12,6 +14,7 @@ from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.sinks.database.target import Target
 from corral.mysql.source.database import Source
 from corral.mysql.source.json_types import JsonTypes
+from corral.mysql.verify.comparison import compare
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -77,7 +80,25 @@ class Repair:
                 # Another row that differs may have its value in a unique key. They are replaced together.
                 self._target.roll_back()
                 colliding[condition] = rows
-        return count + (self._correct_rows(result, reader, colliding) if colliding else 0)
+        count += self._correct_rows(result, reader, colliding) if colliding else 0
+        if count == len(wanted) and any(column.is_generated for column in schema.columns):
+            self._check_generated(result)
+        return count
+
+    def _check_generated(self, result: TableResult) -> None:
+        """Raises ReplicationError if corrected rows still differ: the target computes generated values itself."""
+        selection = self._settings.selection
+        names = (result.name, *self._source.sharing(selection, result.name))
+        settings = replace(
+            self._settings, selection=replace(selection, include=tuple(glob.escape(str(each)) for each in names))
+        )
+        corrected = {*result.changed, *result.missing}
+        for again in compare(settings, self._patience_s, lambda *_: None):
+            if again.name == result.name and not corrected.isdisjoint(again.changed):
+                raise ReplicationError(
+                    f"rows of {result.name} differ after the repair: give its generated columns the source's"
+                    " expressions at the target"
+                )
 
     def _read(self, result: TableResult, reader: TableReader, condition: str) -> list[Any]:
         where = self._settings.selection.restricted(result.name, condition)

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import pymysql
 
 from corral.mysql.errors import CollisionError, ConflictError
 from corral.mysql.schema.json_expressions import SUBQUERY
 from corral.mysql.sinks.database.row_statements import COLLISION, RowStatement
+from corral.mysql.sinks.database.strict_mode import is_of_generated_column, run_without_strict_mode
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -44,15 +45,34 @@ def run_batch(connection: Any, statements: Sequence[RowStatement | bytes]) -> in
             if isinstance(statement, RowStatement) and statement.counts and met != len(statement.rows):
                 for _ in statements[done + 1 :]:
                     connection.next_result()
-                missing = len(statement.rows) - met
-                raise ConflictError(f"{missing} of {len(statement.rows)} rows are missing: {_shown(texts[done])}")
-    except (pymysql.IntegrityError, pymysql.DataError) as error:
-        raise ConflictError(f"{error.args[1]}: {_shown(texts[done])}") from error
-    except pymysql.OperationalError as error:
-        if error.args[0] != COLLISION:
-            raise
-        raise CollisionError(_shown(texts[done])) from error
+                raise _missing(statement, met)
+    except pymysql.DatabaseError as error:
+        if not _needs_lax_mode(statements[done], error):
+            _raise_explained(error, texts[done])
+        # The server has left out the statements after this one, too. Any of them may fail in the same way.
+        for statement in statements[done:]:
+            if isinstance(statement, bytes):
+                met = connection.query(statement)
+            elif (met := run_alone(connection, statement)) != len(statement.rows) and statement.counts:
+                raise _missing(statement, met) from None
     return met
+
+
+def _missing(statement: RowStatement, met: int) -> ConflictError:
+    count = len(statement.rows)
+    return ConflictError(f"{count - met} of {count} rows are missing: {_shown(statement.text)}")
+
+
+def _needs_lax_mode(statement: RowStatement | bytes, error: pymysql.DatabaseError) -> bool:
+    return isinstance(statement, RowStatement) and is_of_generated_column(statement, error.args[0], str(error.args[-1]))
+
+
+def _raise_explained(error: pymysql.DatabaseError, statement: bytes) -> NoReturn:
+    if isinstance(error, pymysql.IntegrityError | pymysql.DataError):
+        raise ConflictError(f"{error.args[1]}: {_shown(statement)}") from error
+    if error.args[0] == COLLISION:
+        raise CollisionError(_shown(statement)) from error
+    raise error
 
 
 def _halves(
@@ -73,9 +93,14 @@ def run_alone(connection: Any, statement: RowStatement) -> int:
     """Run a statement that may meet any number of rows. Returns the number."""
     text = statement.text
     try:
-        return int(connection.query(text))
-    except (pymysql.IntegrityError, pymysql.DataError) as error:
-        raise ConflictError(f"{error.args[1]}: {_shown(text)}") from error
+        try:
+            return int(connection.query(text))
+        except pymysql.DatabaseError as error:
+            if not _needs_lax_mode(statement, error):
+                raise
+        return run_without_strict_mode(connection, statement)
+    except pymysql.DatabaseError as error:
+        _raise_explained(error, text)
 
 
 def _shown(statement: bytes) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.mysql.binlog.rows import ABSENT
@@ -48,6 +49,8 @@ class RowStatement:
     """Whether it must meet exactly as many rows as it has."""
     changes: list[RowChange] = field(default_factory=list)
     """What it does, if conflicts are solved row by row."""
+    generated: frozenset[str] = frozenset()
+    """The generated columns of its table."""
     size: int = field(init=False)
 
     def __post_init__(self) -> None:
@@ -100,6 +103,8 @@ class RowWriter:
         self._name = quoted(*target.name).encode()
         self.target = target
         self._compares_rows = compares_rows
+        generated = frozenset(column.name for column in target.columns if column.is_generated)
+        self._statement = partial(RowStatement, generated=generated)
         self._fields: list[_Field] = []
         self._constants: list[tuple[bytes, bytes]] = []
         """Names and values of hidden columns."""
@@ -192,7 +197,7 @@ class RowWriter:
                 *[column_literals(each.kind, each.write, columns[each.index]) for each in fields], strict=True
             )
             texts = list(map((b"(" + b",".join(formats) + end).__mod__, zip(*values, strict=True)))
-        return RowStatement(head, texts, b", ", self._keep if keeps_existing else b"", counts=not keeps_existing)
+        return self._statement(head, texts, b", ", self._keep if keeps_existing else b"", counts=not keeps_existing)
 
     def upsert(self, row: Row) -> RowStatement:
         """Insert a row, or overwrite the one with its key. Any other duplicate gives the error COLLISION."""
@@ -227,7 +232,7 @@ class RowWriter:
             if after[each.index] is not ABSENT
         ]
         head = b"UPDATE " + self._name + b" SET " + b", ".join(changes) + b" WHERE "
-        return RowStatement(head, [self.key_condition(current)])
+        return self._statement(head, [self.key_condition(current)])
 
     def delete(self, row: Row) -> RowStatement:
         """Delete a row."""
@@ -239,13 +244,13 @@ class RowWriter:
         if not texts:
             return self.delete(row)
         condition = b" AND ".join([self.key_condition(row), *texts])
-        return RowStatement(b"DELETE FROM " + self._name + b" WHERE ", [condition], b" OR ")
+        return self._statement(b"DELETE FROM " + self._name + b" WHERE ", [condition], b" OR ")
 
     def _for_row(self, head: bytes, row: Row) -> RowStatement:
         if len(self._key) == 1 and not self._compares_rows:
             (key,) = self._key
-            return RowStatement(head + key.name + b" IN (", [key.write(self._known(row, key))], b", ", b")")
-        return RowStatement(head, [self._condition(row)], b" OR " if self._key else None)
+            return self._statement(head + key.name + b" IN (", [key.write(self._known(row, key))], b", ", b")")
+        return self._statement(head, [self._condition(row)], b" OR " if self._key else None)
 
     def _known(self, row: Row, each: _Field) -> Any:
         value = row[each.index]
@@ -258,7 +263,7 @@ class RowWriter:
 
     def delete_by_key(self, row: Row) -> RowStatement:
         """Delete the row with the same key."""
-        return RowStatement(b"DELETE FROM " + self._name + b" WHERE ", [self.key_condition(row)])
+        return self._statement(b"DELETE FROM " + self._name + b" WHERE ", [self.key_condition(row)])
 
     def key_condition(self, row: Row) -> bytes:
         """What finds the row with the same key."""

@@ -27,6 +27,7 @@ from corral.mysql.sinks.database.checkpoints import CheckpointStore, PendingChan
 from corral.mysql.sinks.database.conflicts import Conflicts
 from corral.mysql.sinks.database.prepared_tables import check_prepared_table
 from corral.mysql.sinks.database.row_statements import RowChange, RowStatement, RowWriter, merged
+from corral.mysql.sinks.database.strict_mode import LAX, STRICT
 from corral.mysql.sinks.database.triggers import VARIABLE, check_triggers
 from corral.mysql.sinks.database.writers import Unit, Writers
 from corral.mysql.source.database import TableReader
@@ -52,21 +53,17 @@ _UNIT_BYTES: Final = 128 * 1024
 """Transactions are committed together up to about this size, if several writers work."""
 _COPIED_TOGETHER: Final = 200
 """Rows of the snapshot in one statement, if they are large."""
-_MODE: Final = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES"
-_STRICT: Final = f"{_MODE},STRICT_ALL_TABLES"
 _LOCK_WAIT_S: Final = 20
 _TRIGGERS_S: Final = 5.0
 """How often the triggers of a table that changes are read."""
 _FOR_SCHEMA_CHANGES: Final = {
-    "sql_mode": f"'{_MODE}'",
+    "sql_mode": f"'{LAX}'",
     # The source has checked them, and parents may be missing here.
     "foreign_key_checks": "'OFF'",
     "explicit_defaults_for_timestamp": "'ON'",
     # The source has taken the table, perhaps with another engine, and logs a generated key as a part of it.
     "innodb_strict_mode": "'OFF'",
     "sql_generate_invisible_primary_key": "'OFF'",
-    # A process that stands still must not keep the next runner waiting.
-    "wait_timeout": "40",
 }
 _PRIVILEGED: Final = {
     "default_collation_for_utf8mb4": logging.WARNING,
@@ -152,7 +149,7 @@ class Target:
         connection = connect(self._address, client_flag=CLIENT.FOUND_ROWS | CLIENT.MULTI_STATEMENTS)
         query(
             connection,
-            f"SET SESSION time_zone = '+00:00', sql_mode = '{_STRICT}', innodb_lock_wait_timeout = {_LOCK_WAIT_S},"
+            f"SET SESSION time_zone = '+00:00', sql_mode = '{STRICT}', innodb_lock_wait_timeout = {_LOCK_WAIT_S},"
             " foreign_key_checks = 1, character_set_results = NULL, sql_safe_updates = 0, sql_auto_is_null = 0,"
             f" sql_quote_show_create = 1, {VARIABLE} = 1"
             # The source has judged the rows, and may have done so without its checks.
@@ -366,7 +363,7 @@ class Target:
 
     def _set_mode(self, has_enum_error: bool) -> None:
         """The strict mode finds columns that are too small."""
-        self._set(b"sql_mode", f"'{_MODE if has_enum_error else _STRICT}'".encode())
+        self._set(b"sql_mode", f"'{LAX if has_enum_error else STRICT}'".encode())
 
     def _set(self, name: bytes, value: bytes) -> None:
         if self._settings.get(name) != value:

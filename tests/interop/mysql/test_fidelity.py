@@ -5,12 +5,14 @@ from __future__ import annotations
 from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
+import pymysql
 import pytest
 
 from corral.mysql.checks.task import check_task
 from corral.mysql.errors import ReplacedError, ReplicationError
 from corral.mysql.schema.selection import TableName
-from corral.mysql.servers import connect
+from corral.mysql.servers import connect, query
+from corral.mysql.sinks.database import checkpoints
 from corral.mysql.sinks.database.checkpoints import CheckpointStore
 from corral.mysql.source import rollbacks
 from corral.mysql.source.database import Source
@@ -215,6 +217,77 @@ def test_changes_that_the_target_cannot_repeat_give_a_snapshot(shop: Shop) -> No
         shop.assert_same(task, "t", "memo")
 
 
+def test_harmless_changes_give_no_snapshot(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:
+    shop.run("CREATE TABLE t (user VARCHAR(30), mail VARCHAR(30) NOT NULL, v INT)", "CREATE TABLE u LIKE t")
+    with shop.task(hidden=(f"{shop.name}.t.mail",), renamed={f"{shop.name}.t.v": "w"}) as task:
+        task.catch_up()
+        shop.run(
+            "ALTER TABLE t ADD a INT DEFAULT 0, ADD KEY (user(10)), MODIFY mail VARCHAR(90) NOT NULL",
+            "ALTER TABLE t ADD serial VARCHAR(9) UNIQUE AFTER mail",
+            "ALTER TABLE t ADD UNIQUE (v), ADD KEY (v, a)",
+            "DROP INDEX v ON t",
+            "ALTER TABLE t RENAME KEY v_2 TO pair",
+            "INSERT INTO t (mail, v) VALUES ('a', 1), ('b', 1)",
+        )
+        task.catch_up()
+        assert "is copied" not in caplog.text
+        shop.run("RENAME TABLE t TO x, u TO t, x TO u")
+        with pytest.raises(ReplicationError, match=r"add \w+\.u\.mail to hide"):
+            task.catch_up()
+
+
+def test_temporary_tables_outlive_a_run(shop: Shop) -> None:
+    shop.run(
+        "CREATE TABLE t (id INT PRIMARY KEY)",
+        "CREATE TABLE u LIKE t",
+        *(f"INSERT INTO {table} VALUES (1)" for table in "tu"),
+        # Its TRUNCATE has the same flag as that of a temporary table.
+        "CREATE PROCEDURE p() BEGIN CREATE TEMPORARY TABLE x (id INT); INSERT INTO x VALUES (1); TRUNCATE u; END",
+    )
+    with shop.source.connect(database=shop.name) as session, session.cursor() as cursor:
+        cursor.execute("SET binlog_format = MIXED")
+        task = shop.task()
+        for statement in ("CREATE TEMPORARY TABLE t (id INT)", "TRUNCATE t", "RENAME TABLE t TO u", "TRUNCATE u"):
+            with task:
+                task.catch_up()
+                cursor.execute(statement)
+                shop.assert_same(task, "t", "u")
+        with task:
+            shop.run("CALL p()")
+            shop.assert_same(task, "t", "u")
+            cursor.execute("CREATE TABLE v LIKE u")
+            with pytest.raises(ReplicationError, match="not understood"):
+                task.catch_up()
+
+
+def test_generated_values_that_gave_a_warning(shop: Shop) -> None:
+    shop.run(
+        "CREATE TABLE t (id INT PRIMARY KEY, v VARCHAR(9), n INT AS (CAST(v AS SIGNED)) STORED)",
+        "ALTER TABLE t ADD c VARCHAR(2) AS (v) STORED",
+        "INSERT INTO t (id, v) VALUES (1, 'abc'), (2, '5')",
+    )
+    with shop.task() as task:
+        task.catch_up()
+        shop.run("INSERT INTO t (id, v) VALUES (3, '777')", "UPDATE t SET v = '1x' WHERE id < 3")
+        shop.assert_same(task, "t")
+        shop.at_target("SET sql_mode = ''", "ALTER TABLE @@.t MODIFY v VARCHAR(3)")
+        shop.run("INSERT INTO t (id, v) VALUES (4, 'x'), (5, '12345')")
+        with pytest.raises(ReplicationError, match="column 'v'"):
+            task.catch_up()
+
+
+def test_a_cluster_may_refuse_the_lock(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
+    def as_galera(connection: Any, statement: str) -> Any:
+        if "GET_LOCK" in statement:
+            raise pymysql.NotSupportedError(1235, "doesn't yet support 'GET_LOCK in cluster (WSREP_ON=ON)'")
+        return query(connection, statement)
+
+    monkeypatch.setattr(checkpoints, "query", as_galera)
+    shop.run("CREATE TABLE t (id INT PRIMARY KEY)")
+    with shop.task() as task:
+        shop.assert_same(task, "t")
+
+
 def test_a_change_outlives_the_run_that_began_it(shop: Shop) -> None:
     shop.run("CREATE TABLE t (id INT PRIMARY KEY, a INT, b INT)", "INSERT INTO t VALUES (1, 2, 3)")
     with shop.task() as task:
@@ -225,6 +298,7 @@ def test_a_change_outlives_the_run_that_began_it(shop: Shop) -> None:
         connection = connect(address(shop.target))
         store.take_over(connection, has_filters=False)
         store.begin_schema_change(connection)
+        assert query(connection, "SELECT @@wait_timeout") == ((b"40",),)
         with task:
             waiting = "SELECT 1 FROM information_schema.processlist WHERE state = 'User lock'"
             wait_until(lambda: cursor.execute(waiting), limit_s=LIMIT_S)
@@ -244,9 +318,18 @@ def test_a_prepared_table_must_keep_the_values(shop: Shop) -> None:
         ("MODIFY n BIGINT, MODIFY v VARCHAR(9) CHARSET latin1", 2),
         ("MODIFY d DECIMAL(8, 1), MODIFY at DATE, MODIFY e ENUM('b', 'a')", 3),
         ("MODIFY n INT UNSIGNED FIRST", 1),
+        ("MODIFY n DECIMAL(20)", 1),
     ):
         shop.at_target(f"CREATE OR REPLACE TABLE @@.t ({columns})", f"ALTER TABLE @@.t {change}")
         assert sum(finding.is_error for finding in check_task(shop.task().settings)) == count, change
+    shop.at_target(f"CREATE OR REPLACE TABLE @@.t ({columns})", "CREATE TABLE @@.u (id INT PRIMARY KEY)")
+    shop.run("CREATE TABLE u (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES t (id) ON DELETE CASCADE)")
+    assert ["ON DELETE CASCADE" in each.problem for each in check_task(shop.task().settings) if each.is_error] == [True]
+    shop.run("CREATE TABLE a (id INT PRIMARY KEY)", "CREATE TABLE b LIKE a", "INSERT INTO b VALUES (1)")
+    merging = shop.task("a", "b", renamed={f"{shop.name}.b": "a"}).settings
+    assert not any(each.is_error for each in check_task(merging))
+    shop.run("INSERT INTO a VALUES (2)")
+    assert ["cannot merge" in each.problem for each in check_task(merging) if each.is_error] == [True]
 
 
 def test_the_comparison_misses_nothing(shop: Shop) -> None:
@@ -278,19 +361,37 @@ def test_a_repair_exchanges_unique_values(shop: Shop) -> None:
         with closing(Repair(task.settings, LIMIT_S)) as repair:
             assert [repair.correct(result) for result in compare(task.settings, 0, lambda *_: None)] == [2]
         shop.assert_same(task, "t")
+        shop.run("ALTER TABLE t ADD n INT AS (id)")
+        task.catch_up()
+        shop.at_target("ALTER TABLE @@.t MODIFY n INT AS (0)")
+        (result,) = compare(task.settings, 0, lambda *_: None)
+        with closing(Repair(task.settings, 3)) as repair, pytest.raises(ReplicationError, match="generated columns"):
+            repair.correct(result)
 
 
-def test_a_cascade_counts_although_its_key_is_gone(shop: Shop) -> None:
+def test_a_cascade_needs_the_key_of_its_time(shop: Shop) -> None:
     shop.run(
         "CREATE TABLE parent (id INT PRIMARY KEY)",
-        "CREATE TABLE t (id INT PRIMARY KEY, CONSTRAINT up FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE)",
+        "CREATE TABLE t (id INT PRIMARY KEY)",
         *(f"INSERT INTO {table} VALUES (1)" for table in ("parent", "t")),
     )
     with shop.task("t") as task:
         task.catch_up()
-    shop.run("DELETE FROM parent", "ALTER TABLE t DROP FOREIGN KEY up")
+    add = "ALTER TABLE t ADD CONSTRAINT up FOREIGN KEY (id) REFERENCES parent (id)"
+    shop.run("INSERT INTO parent VALUES (2)", "DELETE FROM parent WHERE id = 2", f"{add} ON DELETE CASCADE")
+    with task:
+        shop.assert_same(task, "t")
+    shop.run("DELETE FROM parent", "ALTER TABLE t DROP FOREIGN KEY up", add)
     with task, pytest.raises(ReplicationError, match="through a foreign key"):
         task.catch_up()
+    shop.run("INSERT INTO parent VALUES (3)", "ALTER TABLE t DROP FOREIGN KEY up", f"{add} ON DELETE CASCADE")
+    # This run has read the keys before its snapshot has created the table. The time is that of a backlog.
+    options = {"include": (f"{shop.name}.t",), "renamed": {shop.name: f"{shop.name}_other"}}
+    with Task(shop.source, shop.target, f"{shop.name}_new", **options) as task:
+        task.catch_up()
+        shop.run("SET timestamp = UNIX_TIMESTAMP() - 600", "DELETE FROM parent")
+        with pytest.raises(ReplicationError, match="through a foreign key"):
+            task.catch_up()
 
 
 def test_hidden_columns(shop: Shop) -> None:

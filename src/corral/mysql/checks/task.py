@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from fnmatch import fnmatchcase
@@ -411,6 +412,22 @@ def _check_target_tables(
             f"the target has rows in tables that are to be copied: {some(full)}",
             "empty them, or set first_copy = false if both sides are the same now",
         )
+    yield from _check_merged(settings.selection, source, names)
+
+
+def _check_merged(selection: Selection, source: Source, names: list[TableName]) -> Iterator[Finding]:
+    """The snapshot of a table needs an empty one at the target."""
+    for target, count in Counter(map(selection.target, names)).items():
+        sharing = [name for name in names if selection.target(name) == target] if count > 1 else []
+        if any(
+            source.query(f"SELECT 1 FROM {quoted(*name)} WHERE {selection.restricted(name, 'TRUE')} LIMIT 1")
+            for name in sharing[:-1]
+        ):
+            yield Finding(
+                True,
+                f"rename: the snapshot cannot merge the rows of {some(sharing)} into {target}",
+                "load the target from a dump, and set first_copy = false and start_at",
+            )
 
 
 def _check_triggers(copies: list[TableName], target: Any) -> Iterator[Finding]:

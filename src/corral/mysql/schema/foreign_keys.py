@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import partial
 from graphlib import CycleError, TopologicalSorter
 from itertools import product
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -77,18 +78,29 @@ class ForeignKeys:
         for key in self.keys:
             self._children.setdefault(key.parent, []).append(key)
         self._actions: dict[ForeignKey, dict[str, str]] = {}
+        self._other_actions: dict[ForeignKey, Callable[[], dict[str, str]]] = {}
         self._effects: dict[tuple[TableName, frozenset[str] | None], dict[TableName, set[TableName]]] = {}
 
     def add_missing(self, other: ForeignKeys, names: Callable[[TableName], Iterable[TableName]]) -> None:
         """Add the keys of another server that this one lacks. ``names`` tells what its tables are called here."""
-        known = {key[:3] for key in self.keys}
+        known = {key[:3]: key for key in self.keys}
         for key in other.keys:
             for child, parent in product(names(key.child), names(key.parent)):
-                if (child, key.name, parent) not in known:
-                    added = key._replace(child=child, parent=parent)
-                    self.keys.append(added)
-                    self._children.setdefault(parent, []).append(added)
-                    self._actions[added] = other.actions(key)
+                own = known.get((child, key.name, parent))
+                if own is None:
+                    own = key._replace(child=child, parent=parent)
+                    self.keys.append(own)
+                    self._children.setdefault(parent, []).append(own)
+                self._other_actions[own] = partial(other.actions, key)
+
+    def does_more_than_other(self, key: ForeignKey) -> bool:
+        """Whether a key has an action that it lacks on the server of :meth:`add_missing`."""
+        return self.actions(key) != self._other_actions.get(key, dict)()
+
+    def keep_other_actions(self, key: ForeignKey) -> None:
+        """Let a key do only what it does on the server of :meth:`add_missing`."""
+        self._actions[key] = self._other_actions.get(key, dict)()
+        self._effects.clear()
 
     def referenced_columns(self, name: TableName) -> frozenset[str]:
         """The columns of a table that foreign keys refer to."""
@@ -131,5 +143,6 @@ class ForeignKeys:
         if key not in self._actions:
             start = f"  CONSTRAINT {quoted(key.name)} FOREIGN KEY "
             lines = (self._definition(key.child) or "").split("\n")
-            self._actions[key] = dict(_ACTION.findall(next((line for line in lines if line.startswith(start)), "")))
+            own = dict(_ACTION.findall(next((line for line in lines if line.startswith(start)), "")))
+            self._actions[key] = self._other_actions.get(key, dict)() | own
         return self._actions[key]

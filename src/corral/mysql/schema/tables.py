@@ -41,6 +41,7 @@ _FIXED_SIZES: Final = {"uuid": 16, "inet6": 16, "inet4": 4}
 """Types of MariaDB that the log has as bytes."""
 _HASH_COLUMN: Final = re.compile(r"DB_ROW_HASH_\d+")
 _BIGINT: Final = 8
+_UTF8MB4_BIN: Final = 46
 
 
 @dataclass(frozen=True, slots=True)
@@ -248,7 +249,7 @@ def add_names(table: Table, schema: TableSchema) -> None:
         column.name, column.unsigned = f"DB_ROW_HASH_{number}", True
     for column, other in zip(table.columns, schema.columns, strict=False):
         # MariaDB stores JSON as text.
-        if column.kind is not other.kind and (column.kind, other.kind) != (Kind.JSON, Kind.STRING):
+        if column.kind is not other.kind and {column.kind, other.kind} != {Kind.JSON, Kind.STRING}:
             raise ValueError(
                 f"column {other.name} is {column.kind.value} in the log, {other.data_type} in {schema.name}"
             )
@@ -257,3 +258,5 @@ def add_names(table: Table, schema: TableSchema) -> None:
             column.unsigned = other.is_unsigned
         if column.collation is None and other.kind is Kind.STRING and other.charset is None:
             column.collation = BINARY
+        elif column.collation is None and (column.kind, other.kind) == (Kind.STRING, Kind.JSON):
+            column.collation = _UTF8MB4_BIN

@@ -251,6 +251,12 @@ class Source:
         rows = self.query(f"SELECT engine FROM information_schema.tables WHERE {where} AND engine IS NOT NULL")
         return rows[0][0].decode() if rows else None
 
+    def defined_at_s(self, name: TableName) -> int:
+        """When a table was created or last altered, in seconds since 1970; 0 if that is unknown."""
+        where = "table_schema = {} AND table_name = {}".format(*map(text_literal, name))
+        rows = self.query(f"SELECT UNIX_TIMESTAMP(create_time) FROM information_schema.tables WHERE {where}")
+        return int(rows[0][0] or 0) if rows else 0
+
     def sharing(self, selection: Selection, name: TableName) -> list[TableName]:
         """The other tables that ``rename`` puts into the same table of the target."""
         others = selection.sources(selection.target(name))

@@ -7,6 +7,7 @@ without checks, and a child that misses a cascade is copied again.
 
 from __future__ import annotations
 
+import math
 from functools import cache
 from typing import TYPE_CHECKING
 
@@ -39,6 +40,8 @@ class Cascades:
         self._condition = cache(selection.condition)
         self._targets: dict[TableName, TableName | None] = {}
         self._sources: dict[TableName, list[TableName]] = {}
+        self._later_keys_s = math.inf
+        """After this time of the source, a key counts that :meth:`_ignore_later_keys` has found."""
 
     def add_keys_of_target(self, keys: ForeignKeys) -> None:
         """The target has the keys of the task's position. Since then, the source may have dropped or moved one."""
@@ -75,7 +78,13 @@ class Cascades:
 
     def follow(self, event: Rows, name: TableName) -> None:
         """Call this before an event of any table is applied. Raises ReplicationError."""
+        if event.header.timestamp > self._later_keys_s:
+            self._later_keys_s = math.inf
+            self._source.forget_schemas()
         effects = self.effects(event, name)
+        if self._missed(event, name, effects) is not None:
+            self._ignore_later_keys(event, name)
+            effects = self.effects(event, name)
         for child in effects:
             self._tables.note_cascade(child)
         # A table that is emptied is a gap for its own children.
@@ -93,6 +102,23 @@ class Cascades:
                     " skip the transaction, and run 'corral replicator verify --repair' after the snapshot"
                 )
             self._tables.restart(child, f"a foreign key may have changed it while the target lacks rows of {gap}")
+
+    def _ignore_later_keys(self, event: Rows, name: TableName) -> None:
+        """In a backlog, the source has keys that the log has yet to add.
+
+        That the target lacks one is no proof: a person may have created the table without it.
+        """
+        # The snapshot may have created tables at the target since the keys were read.
+        self._source.forget_schemas()
+        keys, children = self._source.foreign_keys(self._selection), self.effects(event, name)
+        for key in keys.keys:
+            if key.child not in children or not self._tables.is_complete(key.child):
+                continue
+            # The same key under another name is listed twice, and the target's one stays.
+            defined_s = self._source.defined_at_s(key.child) if keys.does_more_than_other(key) else 0
+            if defined_s >= event.header.timestamp:
+                keys.keep_other_actions(key)
+                self._later_keys_s = min(self._later_keys_s, defined_s)
 
     def _missed(
         self, event: Rows, name: TableName, effects: dict[TableName, set[TableName]]

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import re
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.findings import Finding
 from corral.mysql.schema.column_types import charset_name
-from corral.mysql.schema.definitions import read_members
+from corral.mysql.schema.definitions import read_members, show_create_table
+from corral.mysql.schema.foreign_keys import ForeignKeys
 from corral.mysql.schema.tables import read_schema
+from corral.mysql.servers import query
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -20,6 +23,7 @@ if TYPE_CHECKING:
 
 _SCALE: Final = re.compile(r"(?:(?:decimal|float|double)\(\d+,|(?:time|datetime|timestamp)\()(\d+)")
 _FLOATING: Final = (Kind.FLOAT, Kind.DOUBLE)
+_DOCUMENTS: Final = {Kind.JSON, Kind.STRING}
 _WIDER: Final = {
     Kind.INTEGER: (Kind.DECIMAL, Kind.STRING),
     Kind.YEAR: (Kind.INTEGER,),
@@ -44,6 +48,7 @@ def check_prepared_table(source: Source, target: Any, selection: Selection, name
     ours, theirs = source.schema(name), read_schema(target, selection.target(name))
     if ours is None or theirs is None:
         return
+    yield from _check_cascades(source, target, selection, name)
     metadata = source.variable("binlog_row_metadata")
     names = selection.column_names(name)
     hidden = selection.hidden_columns(name, [column.name for column in ours.columns])
@@ -64,8 +69,33 @@ def check_prepared_table(source: Source, target: Any, selection: Selection, name
             keeps = members == read_members(target, theirs.name, other)[: len(members)]
         if not keeps:
             yield Finding(True, problem, "give it the type of the source")
+        elif metadata != "FULL" and column.kind is not other.kind and {column.kind, other.kind} != _DOCUMENTS:
+            problem = f"{name}.{column.name} is {_shown(other)} at the target, and the binlog has no names"
+            yield Finding(True, problem, f"give it the type of the source, {_FULL}")
         elif metadata in (None, "NO_LOG") and _reading(column) != _reading(other):
             yield Finding(True, problem, f"give it the type of the source, {_FULL}")
+
+
+def _check_cascades(source: Source, target: Any, selection: Selection, name: TableName) -> Iterator[Finding]:
+    """The log lacks what a foreign key does to the child, so the target must do it with its own."""
+    keys = source.foreign_keys(selection)
+    acting = [key for key in keys.keys if key.child == name and selection.has(key.parent) and keys.actions(key)]
+    if not acting or source.variable("innodb_native_foreign_keys") == "OFF":
+        return
+    copy = selection.target(name)
+    run = partial(query, target)
+    theirs = ForeignKeys(run, partial(show_create_table, run), [copy.schema])
+    for key in acting:
+        # The target may have lower_case_table_names.
+        tables = f"{copy} {selection.target(key.parent)}".lower()
+        found = [theirs.actions(each) for each in theirs.keys if f"{each.child} {each.parent}".lower() == tables]
+        for change, action in keys.actions(key).items():
+            # InnoDB does not do this one.
+            if action != "SET DEFAULT" and not any(each.get(change) == action for each in found):
+                problem = f"{copy} at the target lacks the foreign key to {key.parent} with ON {change} {action}"
+                yield Finding(
+                    True, f"{problem}, and the log lacks the rows that it changes", "add it, or drop the table"
+                )
 
 
 def _keeps(ours: TableColumn, theirs: TableColumn) -> bool:

@@ -15,6 +15,7 @@ from corral.mysql.schema.definitions import show_create_table
 from corral.mysql.schema.selection import TableName
 from corral.mysql.servers import quoted, text_literal
 from corral.mysql.sinks.database.checkpoints import PendingChange
+from corral.mysql.sinks.database.index_names import with_index_names
 from corral.mysql.sinks.database.session_settings import session_settings
 from corral.mysql.sinks.database.unrepeatable import UnrepeatableChanges
 
@@ -41,6 +42,7 @@ class _Change(NamedTuple):
     statement: Statement
     settings: SessionSettings
     gtid: str
+    sql_mode: int
 
 
 class SchemaApplier:
@@ -72,7 +74,9 @@ class SchemaApplier:
     def apply(self, statement: Statement, event: Query, gtid: str) -> None:
         """Do what a statement of the log has done. Raises ReplicationError if that is impossible."""
         self._target.commit()
-        change = _Change(statement, session_settings(event, self._source, self._target), gtid)
+        change = _Change(
+            statement, session_settings(event, self._source, self._target), gtid, event.session.sql_mode or 0
+        )
         if statement.database:
             self._change_database(change, event.session.collation_server)
             return
@@ -118,9 +122,14 @@ class SchemaApplier:
             if self._selection.has(name) and not (statement.is_conditional and self._selection.target(name) != name):
                 self._tables.adopt(name)
 
-    def _text(self, statement: Statement) -> str:
+    def _text(self, change: _Change) -> str:
+        statement, selection = change.statement, self._selection
         self._tables.create_sequences(statement)
-        return _COPIED_ROWS.sub("", statement.with_names(self._selection.target, self._selection.column_names))
+        text = _COPIED_ROWS.sub("", statement.with_names(selection.target, selection.column_names))
+        name = statement.tables[0]
+        if statement.action is Action.ALTER_TABLE and (columns := selection.column_names(name)):
+            return with_index_names(text, change.sql_mode, self._target, selection.target(name), columns)
+        return text
 
     def _create_table(self, change: _Change) -> None:
         statement = change.statement
@@ -136,7 +145,7 @@ class SchemaApplier:
         if reason is not None:
             self._copy_again(name, reason)
             return
-        self._run(self._text(statement), change, [name])
+        self._run(self._text(change), change, [name])
         self._finish(name, likes[0] if likes else name)
 
     def _alter_table(self, change: _Change) -> None:
@@ -147,7 +156,7 @@ class SchemaApplier:
         if reason is not None:
             self._copy_again(name, reason)
             return
-        self._run(self._text(change.statement), change, [name])
+        self._run(self._text(change), change, [name])
         self._finish(name, name)
 
     def _why_unrepeatable(self, change: _Change) -> str | None:
@@ -168,7 +177,7 @@ class SchemaApplier:
         is_possible = all(map(self._tables.is_complete, needed)) and self._selection.has(other)
         is_possible &= self._selection.condition(table) == self._selection.condition(other)
         if is_possible and not (is_exchange and self._is_in_doubt(change, statement.tables)):
-            self._run(self._text(statement), change, statement.tables)
+            self._run(self._text(change), change, statement.tables)
             if statement.removes_table:
                 self._tables.forget(other)
             else:
@@ -200,7 +209,7 @@ class SchemaApplier:
         for new in kept.values():
             self._tables.create_database(new)
         if kept:
-            self._run(self._text(statement) if is_alter else self._rename_text(kept), change, statement.tables)
+            self._run(self._text(change) if is_alter else self._rename_text(kept), change, statement.tables)
         for old, new in kept.items():
             self._adjustments.name_columns(new, self._selection.column_names(old))
             self._adjustments.adjust(new)

@@ -11,6 +11,7 @@ from corral.mysql.servers import text_literal
 if TYPE_CHECKING:
     from corral.mysql.schema.changes import Statement
     from corral.mysql.schema.selection import Selection, TableName
+    from corral.mysql.schema.statement_tokens import Token
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.servers import Server
     from corral.mysql.sinks.database.session_settings import SessionSettings
@@ -23,6 +24,10 @@ _FUNCTIONS: Final = frozenset(
 )
 """Functions that give other values at the target."""
 _OF_THE_SESSION: Final = frozenset({"@", "CURRENT_USER", "CURRENT_ROLE"})
+_BEFORE_NAME: Final = frozenset(
+    {"ADD", "COLUMN", "MODIFY", "CHANGE", "DROP", "AFTER", "TABLE", "KEY", "INDEX", "(", "."}
+)
+"""SERIAL is a type, but also a common name."""
 
 
 class UnrepeatableChanges:
@@ -60,7 +65,10 @@ class UnrepeatableChanges:
         removes_duplicates = ("IGNORE", "TABLE") in pairs
         if (removes_duplicates or _numbers_rows(statement, schema)) and not self._has_same_order(statement, schema):
             return "the result depends on all of its rows and on their order"
-        is_constant = any(hidden.get(token.name.lower()) is False for token in statement.tokens)
+        is_constant = any(
+            hidden.get(token.name.lower()) is False and before.word != "AFTER"
+            for before, token in pairwise(statement.tokens)
+        )
         if (removes_duplicates and hidden) or (is_constant and statement.has_words("UNIQUE")):
             return "a unique key may have a hidden column"
         return self._of_foreign_keys(statement, has_same_engine=False)
@@ -104,22 +112,41 @@ def _default_charset(server: Source | Target, database: str) -> str | None:
 
 
 def _has_other_default(statement: Statement, hidden: set[str]) -> bool:
-    words = [token.word for token in statement.tokens]
-    if "ADD" not in words or "DEFAULT" not in words:
-        return False
-    return any(each.is_sequence for each in statement.mentions) or any(
-        (before.word in _FUNCTIONS and token.word == "(")
-        or token.word in _OF_THE_SESSION
-        or (token.name.lower() in hidden and before.word != "AFTER")
-        for before, token in pairwise(statement.tokens[words.index("DEFAULT") :])
-    )
+    for tokens in _additions(statement):
+        words = [token.word for token in tokens]
+        if "DEFAULT" not in words:
+            continue
+        if any(each.is_sequence for each in statement.mentions) or any(
+            (before.word in _FUNCTIONS and token.word == "(")
+            or token.word in _OF_THE_SESSION
+            or (token.name.lower() in hidden and before.word != "AFTER")
+            for before, token in pairwise(tokens[words.index("DEFAULT") :])
+        ):
+            return True
+    return False
+
+
+def _additions(statement: Statement) -> list[list[Token]]:
+    """The parts of an ALTER TABLE, between its commas, that have ADD."""
+    parts: list[list[Token]] = [[]]
+    depth = 0
+    for token in statement.tokens:
+        depth += (token.word == "(") - (token.word == ")")
+        if token.word == "," and not depth:
+            parts.append([])
+        else:
+            parts[-1].append(token)
+    return [part for part in parts if any(token.word == "ADD" for token in part)]
 
 
 def _numbers_rows(statement: Statement, schema: TableSchema) -> bool:
     """Whether a column becomes AUTO_INCREMENT. The option of a table has a number after that word."""
     words = [*(token.word for token in statement.tokens), ""]
     is_named = any(
-        word in ("AUTO_INCREMENT", "SERIAL") and following != "=" and not following.isdigit()
-        for word, following in pairwise(words)
+        word in ("AUTO_INCREMENT", "SERIAL")
+        and before not in _BEFORE_NAME
+        and following != "="
+        and not following.isdigit()
+        for before, word, following in zip(words, words[1:], words[2:], strict=False)
     )
     return is_named and ("DROP" in words or not any(column.is_numbered for column in schema.columns))

@@ -234,6 +234,10 @@ def test_harmless_changes_give_no_snapshot(shop: Shop, caplog: pytest.LogCapture
         shop.run("RENAME TABLE t TO x, u TO t, x TO u")
         with pytest.raises(ReplicationError, match=r"add \w+\.u\.mail to hide"):
             task.catch_up()
+    with shop.task(hidden=(f"{shop.name}.*.mail",), renamed={f"{shop.name}.t.v": "w"}) as task:
+        task.catch_up()
+        assert shop.at_target("SELECT mail, v FROM @@.u") == (("", 1), ("", 1))
+        assert all(result.is_same for result in compare(task.settings, 0, lambda *_: None))
 
 
 def test_temporary_tables_outlive_a_run(shop: Shop) -> None:

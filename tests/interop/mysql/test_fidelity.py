@@ -373,6 +373,25 @@ def test_a_repair_exchanges_unique_values(shop: Shop) -> None:
             repair.correct(result)
 
 
+def test_a_cascade_needs_the_key_at_the_target(shop: Shop) -> None:
+    key = "CONSTRAINT {} FOREIGN KEY (id) REFERENCES t (id) ON DELETE CASCADE"
+    shop.run(
+        "CREATE TABLE t (id INT PRIMARY KEY)",
+        f"CREATE TABLE child (id INT PRIMARY KEY, {key.format('up')})",
+        *(f"INSERT INTO {table} VALUES (1), (2)" for table in ("t", "child")),
+    )
+    with shop.task() as task:
+        task.catch_up()
+    shop.at_target("ALTER TABLE @@.child DROP FOREIGN KEY up")
+    # A later second tells that the key was there before the change.
+    shop.run("SET timestamp = UNIX_TIMESTAMP() + 2", "DELETE FROM t WHERE id = 1")
+    with task, pytest.raises(ReplicationError, match="the target lacks that key"):
+        task.fail()
+    shop.at_target(f"ALTER TABLE @@.child ADD {key.format('other_name')}")
+    with task:
+        shop.assert_same(task, "t", "child")
+
+
 def test_a_cascade_needs_the_key_of_its_time(shop: Shop) -> None:
     shop.run(
         "CREATE TABLE parent (id INT PRIMARY KEY)",

@@ -58,6 +58,11 @@ def parents_first(tables: Sequence[TableName], keys: Iterable[ForeignKey]) -> li
             parents[child].remove(parent)
 
 
+def _changes_rows(actions: dict[str, str]) -> bool:
+    """InnoDB does not do SET DEFAULT."""
+    return any(action != "SET DEFAULT" for action in actions.values())
+
+
 class ForeignKeys:
     """The foreign keys of some databases and of all their ancestors, as they are when this is made."""
 
@@ -74,6 +79,8 @@ class ForeignKeys:
             for schema in sorted(new):
                 self.keys += read_foreign_keys(query, f"table_schema = {text_literal(schema)}")
             new = {key.parent.schema for key in self.keys} - known
+        self._own = frozenset(self.keys)
+        self._lacking: dict[TableName, bool] = {}
         self._children: dict[TableName, list[ForeignKey]] = {}
         for key in self.keys:
             self._children.setdefault(key.parent, []).append(key)
@@ -97,10 +104,19 @@ class ForeignKeys:
         """Whether a key has an action that it lacks on the server of :meth:`add_missing`."""
         return self.actions(key) != self._other_actions.get(key, dict)()
 
+    def other_lacks_key_of(self, child: TableName) -> bool:
+        """Whether fewer keys change a table on the server of :meth:`add_missing`. Their names may differ there."""
+        if child not in self._lacking:
+            keys = [key for key in self.keys if key.child == child]
+            ours = sum(_changes_rows(self.actions(key)) for key in keys if key in self._own)
+            self._lacking[child] = ours > sum(_changes_rows(self._other_actions.get(key, dict)()) for key in keys)
+        return self._lacking[child]
+
     def keep_other_actions(self, key: ForeignKey) -> None:
         """Let a key do only what it does on the server of :meth:`add_missing`."""
         self._actions[key] = self._other_actions.get(key, dict)()
         self._effects.clear()
+        self._lacking.clear()
 
     def referenced_columns(self, name: TableName) -> frozenset[str]:
         """The columns of a table that foreign keys refer to."""

@@ -82,7 +82,7 @@ class Cascades:
             self._later_keys_s = math.inf
             self._source.forget_schemas()
         effects = self.effects(event, name)
-        if self._missed(event, name, effects) is not None:
+        if self._missed(event, name, effects) is not None or self._without_key(effects):
             self._ignore_later_keys(event, name)
             effects = self.effects(event, name)
         for child in effects:
@@ -102,6 +102,19 @@ class Cascades:
                     " skip the transaction, and run 'corral replicator verify --repair' after the snapshot"
                 )
             self._tables.restart(child, f"a foreign key may have changed it while the target lacks rows of {gap}")
+        if lacking := self._without_key(effects):
+            raise ReplicationError(
+                f"a change of {name} can change {lacking[0]} through a foreign key, which the log does not show, and"
+                f" the target lacks that key: add it, or drop {self._target_of(lacking[0])} there for a new snapshot"
+            )
+
+    def _without_key(self, effects: dict[TableName, set[TableName]]) -> list[TableName]:
+        """The complete tables whose copies a person has created without a key, or has taken one from."""
+        return [
+            child
+            for child in effects
+            if self._tables.is_complete(child) and self._source.foreign_keys(self._selection).other_lacks_key_of(child)
+        ]
 
     def _ignore_later_keys(self, event: Rows, name: TableName) -> None:
         """In a backlog, the source has keys that the log has yet to add.

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
+import pymysql
 
 from corral.cli.options import any_file, option_group
 from corral.cli.output import report_errors
@@ -63,7 +64,7 @@ def verify_task(settings: TaskSettings, *, patience: float, repair: bool, yes: b
     if settings.writes_records or settings.source_topics is not None:
         raise click.ClickException(f"{settings.name} is not compared, because only two databases can be")
     different = []
-    with report_errors(ReplicationError):
+    with report_errors(ReplicationError, pymysql.Error):
         for result in compare(settings, patience, _show_progress):
             _show(settings.name, result)
             count = len(result.missing) + len(result.added) + len(result.changed)

@@ -36,7 +36,14 @@ _TYPES: Final = {
     **dict.fromkeys(("BLOB", "BIT", "OPAQUE"), "OPAQUE"),
 }
 """The mark for each result of JSON_TYPE that needs one."""
-_MEMBERS_PER_QUERY: Final = 2000
+_Member = tuple[Any, int | str, str]
+"""An array or an object, an index or a key in it, and SQL for the value there."""
+_QUERY_BYTES: Final = 100_000
+"""Of the members' SQL. MySQL 5.7 takes statements of 4 MB by default."""
+_ROW_BYTES: Final = 500
+"""A row in a query costs the server about as much as that."""
+_LONGEST_FOR_REGEXP: Final = 10_000
+"""Bytes. On long text with many digits, MySQL 8 ends a REGEXP with an error (``regexp_time_limit``)."""
 
 
 def can_list_types(source: Source) -> bool:
@@ -63,8 +70,10 @@ def _if_needed(column: str) -> str:
     name = quoted(column)
     text = f"CAST({name} AS CHAR CHARACTER SET utf8mb4)"
     parsed = f"CAST({text} AS JSON)"
+    is_long = f"JSON_STORAGE_SIZE({name}) > {_LONGEST_FOR_REGEXP}"
+    fraction = f"IF({is_long}, LOCATE('.', {text}), {text} REGEXP '[0-9][.][0-9]')"
     return (
-        f"IF({text} REGEXP '[0-9][.][0-9]' OR {name} <> {parsed}"
+        f"IF({fraction} OR {name} <> {parsed}"
         f" OR JSON_STORAGE_SIZE({name}) <> JSON_STORAGE_SIZE({parsed}), {_listed(column)}, NULL)"
     )
 
@@ -114,38 +123,39 @@ class JsonTypes:
     def _ask(self, reader: TableReader, rows: list[Row], index: int) -> None:
         column, table = quoted(str(reader.table.columns[index].name)), quoted(*self._schema.name)
         roots = {number: [parse_json(row[index])] for number, row in enumerate(rows) if row[index] is not None}
-        members = {number: list(_candidates(root, 0, "$")) for number, root in roots.items()}
-        for numbers in _in_groups({number: len(found) for number, found in members.items() if found}):
+        typed: set[int] = set()
+        for group in _in_groups({number: _candidates(root, 0, column, "$") for number, root in roots.items()}):
             selects = []
-            for number in numbers:
-                paths = (text_literal(path) for *_, path in members[number])
-                types = "".join(f", IFNULL(JSON_TYPE(JSON_EXTRACT({column}, {path})), '')" for path in paths)
+            for number, members in group.items():
+                types = "".join(f", IFNULL(JSON_TYPE({value}), '')" for *_, value in members)
                 where = reader.is_row(rows[number])
                 selects.append(f"SELECT CONCAT_WS(',', {number}{types}) FROM {table} WHERE {where}")
             # A row that has changed meanwhile comes from the binlog.
             for (text,) in self._source.query(" UNION ALL ".join(selects)):
                 first, *names = text.decode().split(",")
-                number = int(first)
-                found = zip(members[number], names, strict=True)
+                found = zip(group[int(first)], names, strict=True)
                 if sum(_mark(parent, key, name) for (parent, key, _), name in found):
-                    row = rows[number]
-                    rows[number] = (*row[:index], TypedJson(write_json(roots[number][0])), *row[index + 1 :])
+                    typed.add(int(first))
+        for number in typed:
+            row = rows[number]
+            rows[number] = (*row[:index], TypedJson(write_json(roots[number][0])), *row[index + 1 :])
 
 
 def _documents(schema: TableSchema) -> list[str]:
     return [column.name for column in schema.columns if column.kind is Kind.JSON and not column.is_generated]
 
 
-def _in_groups(counts: dict[int, int]) -> Iterator[list[int]]:
-    """The numbers of the rows for each query. A row costs about as much as ten members."""
-    group: list[int] = []
-    total = 0
-    for number, count in counts.items():
-        if group and total + count > _MEMBERS_PER_QUERY:
-            yield group
-            group, total = [], 0
-        group.append(number)
-        total += count + 10
+def _in_groups(members: dict[int, Iterator[_Member]]) -> Iterator[dict[int, list[_Member]]]:
+    """The members for each query, by the numbers of their rows. A large row needs several queries."""
+    group: dict[int, list[_Member]] = {}
+    size = 0
+    for number, found in members.items():
+        for member in found:
+            if size > _QUERY_BYTES:
+                yield group
+                group, size = {}, 0
+            size += len(member[2]) + _ROW_BYTES * (number not in group)
+            group.setdefault(number, []).append(member)
     if group:
         yield group
 
@@ -189,14 +199,22 @@ def _containers(value: Any) -> Iterator[Any]:
             yield from _containers(member)
 
 
-def _candidates(parent: Any, key: int | str, path: str) -> Iterator[tuple[Any, int | str, str]]:
-    """The members at or below ``parent[key]`` that may have an SQL type."""
+def _candidates(parent: Any, key: int | str, document: str, path: str) -> Iterator[_Member]:
+    """The members at or below ``parent[key]`` that may have a type. It is at ``path`` in the SQL ``document``."""
     value = parent[key]
     if isinstance(value, list):
         for index in range(len(value)):
-            yield from _candidates(value, index, f"{path}[{index}]")
+            yield from _candidates(value, index, document, f"{path}[{index}]")
     elif isinstance(value, dict):
         for name in value:
-            yield from _candidates(value, name, f"{path}.{write_json(name)}")
+            if name:
+                yield from _candidates(value, name, document, f"{path}.{write_json(name)}")
+            else:
+                # No path of MySQL 5.7 names the empty key, but it is the first of all.
+                yield from _candidates(value, name, _extracted(document, f"{path}.*"), "$[0]")
     elif type(value) in (Number, int) or (isinstance(value, str) and _MAY_BE_TYPED.fullmatch(value)):
-        yield parent, key, path
+        yield parent, key, _extracted(document, path)
+
+
+def _extracted(document: str, path: str) -> str:
+    return f"JSON_EXTRACT({document}, {text_literal(path)})"

@@ -27,6 +27,7 @@ import pymysql
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.findings import raise_for_errors
 from corral.mysql.source.json_types import JsonTypes, check_json_types
+from corral.mysql.source.sorting import with_room_to_sort
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator
@@ -260,7 +261,8 @@ class Snapshot:
             self._reader = schema, reader, self._table(schema, reader)
         _, reader, table = self._reader
         types = JsonTypes(self._source, schema, is_quick=True) if self.reads_json_types else None
-        rows = reader.read(self.pending[schema.name].rest, self._limit, types.expressions if types else (), locks=locks)
+        rest, expressions = self.pending[schema.name].rest, types.expressions if types else ()
+        rows = with_room_to_sort(self._source, lambda: reader.read(rest, self._limit, expressions, locks=locks))
         if types:
             rows = types.add(reader, rows)
         end = self._source.log_end()

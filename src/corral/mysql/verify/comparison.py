@@ -6,6 +6,7 @@ import json
 import time
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.json_documents import TypedJson
@@ -16,6 +17,7 @@ from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.servers import quoted
 from corral.mysql.source.database import Source
 from corral.mysql.source.json_types import JsonTypes, can_list_types
+from corral.mysql.source.sorting import with_room_to_sort
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -299,7 +301,7 @@ class _Comparison:
         rest: str | None = None
         reader = sides[0].reader
         while len(suspects) < _SHOWN:
-            last = reader.read_key(rest, _ROWS - 1)
+            last = with_room_to_sort(self._servers[0], partial(reader.read_key, rest, _ROWS - 1))
             end = None if last is None else reader.rest_after(last)
             parts = [f"({rest})" if rest else "", f"NOT ({end})" if end else ""]
             where = " AND ".join(filter(None, parts)) or "TRUE"

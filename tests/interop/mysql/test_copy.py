@@ -546,6 +546,40 @@ def test_the_copy_equals_the_servers_own_replica(pair: tuple[Database, Database]
         assert content(source, f"{name}.{table}") == oracle, table
 
 
+@first_pairs(2)
+def test_json_is_found_and_compared_by_its_value(pair: tuple[Database, Database]) -> None:
+    source, target = pair
+    changes = [("[1]", "[true]"), ("[1700000000.123]", "[1700000000.124]"), ('["1.5"]', "[1.5]"), ("[0.00001]", "[2]")]
+    numbers = '[0.00001, 1e15, 2.0, -1e-16, "1e+16"]'
+    source.run(
+        "CREATE DATABASE notation",
+        "CREATE TABLE notation.t (id INT PRIMARY KEY, d JSON)",
+        *(f"INSERT INTO notation.t VALUES ({number}, '{old}')" for number, (old, _) in enumerate(changes)),
+        "INSERT INTO notation.t VALUES (9, '[]')",
+        "CREATE TABLE notation.heap (n INT, d JSON)",
+        f"INSERT INTO notation.heap VALUES (0, '{'[]' if source.kind == 'mysql-5.7' else numbers}')",
+    )
+    task = Task(source, target, "notation", include=("notation",))
+    task.settings = replace(task.settings, conflicts=ConflictRule.TARGET)
+    with task:
+        task.catch_up()
+        # One conflict makes the task look at each row of the transaction.
+        target.run("UPDATE notation.t SET d = '[7]' WHERE id = 9")
+        source.run(
+            "BEGIN",
+            "INSERT INTO notation.heap VALUES (5, '[2]'), (5, '[2.0]')",
+            "DELETE FROM notation.heap WHERE n = 5 AND JSON_TYPE(d->'$[0]') = 'DOUBLE'",
+            *(f"UPDATE notation.t SET d = '{new}' WHERE id = {number}" for number, (_, new) in enumerate(changes)),
+            "UPDATE notation.t SET d = '[8]' WHERE id = 9",
+            "UPDATE notation.heap SET n = 1 WHERE n = 0",
+            "COMMIT",
+        )
+        task.catch_up()
+    assert [text for _, text in sorted(target.run("SELECT * FROM notation.t"))] == [*dict(changes).values(), "[7]"]
+    updated, kept = sorted(target.run("SELECT * FROM notation.heap"))
+    assert (updated[0], kept) == (1, (5, "[2]"))
+
+
 def test_two_ways(pair: tuple[Database, Database]) -> None:
     first, second = pair
     first.run(

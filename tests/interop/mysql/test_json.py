@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 import random
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 
 from corral.mysql.errors import ReplicationError
+from corral.mysql.settings import ConflictRule
 from corral.mysql.verify.comparison import compare
 from corral.mysql.verify.repair import Repair
 from tests.support.interop.databases import Database
@@ -150,3 +152,44 @@ def test_a_value_that_cannot_be_written_stops_the_task(pair):
         source.run("INSERT INTO tiny.t VALUES (1, 'a', JSON_ARRAY(b))")
         with pytest.raises(ReplicationError, match=r"tiny\.t\.d has a value inside JSON .* \(base64:type249:YQ==\)"):
             task.fail()
+
+
+def test_large_values_are_copied_and_compared(pair):
+    source, target = pair
+    source.run(
+        "CREATE DATABASE large",
+        # MySQL 8 must sort the rows of such a key.
+        "CREATE TABLE large.t (a INT, b INT, d JSON, PRIMARY KEY (a, b DESC))",
+        "INSERT INTO large.t VALUES (1, 1, JSON_ARRAY(REPEAT('12', 1000000)))",
+        "INSERT INTO large.t VALUES (1, 2, JSON_ARRAY(REPEAT('x', 20000), 1.5))",
+        "INSERT INTO large.t VALUES (1, 3, JSON_OBJECT('a', 1, '', JSON_OBJECT('', 2.50)))",
+        "INSERT INTO large.t VALUES (1, 4, JSON_ARRAY_APPEND(CONCAT('[', REPEAT('7,', 5000), '7]'), '$', 2.50))",
+    )
+    with Task(source, target, "large", include=("large",)) as task:
+        task.catch_up()
+        assert differences(task) == []
+    assert target.run("SELECT JSON_TYPE(d->'$[1]') FROM large.t WHERE b = 2") == (("DECIMAL",),)
+    assert target.run("SELECT b FROM large.t WHERE CAST(d AS CHAR) LIKE '%2.50%' ORDER BY b + 0") == ((3,), (4,))
+
+
+def test_both_sides_choose_the_same_of_two_rows_that_are_equally_new(pair):
+    first, second = pair
+    values = ["1.50", "2.50", "1e-5", "2e-5", "1e20", "TRUE", "1", "DATE'2020-01-02'", "DATE'2020-01-03'"]
+    rows = ", ".join(f"({number}, 0, NULL)" for number in range(len(values)))
+    first.run(
+        "CREATE DATABASE tie", "CREATE TABLE tie.t (id INT PRIMARY KEY, v INT, d JSON)", f"INSERT tie.t VALUES {rows}"
+    )
+    there, back = Task(first, second, "there", include=("tie",)), Task(second, first, "back", include=("tie",))
+    rule = {"two_way": True, "conflicts": ConflictRule.NEWEST, "newest_by": "v"}
+    there.settings = replace(there.settings, **rule)
+    back.settings = replace(back.settings, **rule, first_copy=False)
+    with there:
+        there.catch_up()
+        with back:
+            back.catch_up()
+    for database, own in ((first, values), (second, [*values[1:], values[0]])):
+        database.run(*(f"UPDATE tie.t SET d = JSON_ARRAY({each}) WHERE id = {at}" for at, each in enumerate(own)))
+    with there, back:
+        for task in (there, back, there):
+            task.catch_up()
+        assert differences(there) == []

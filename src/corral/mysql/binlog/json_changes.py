@@ -33,6 +33,11 @@ def changed_json(before: str, data: bytes) -> str:
                 del node[last]
             elif operation == _INSERT and isinstance(node, list):
                 node.insert(last, value)
+            elif isinstance(node, dict) and last not in node:
+                # The server keeps keys in this order, and a target that stores text finds rows by it.
+                members = sorted([*node.items(), (last, value)], key=lambda each: (len(each[0].encode()), each[0]))
+                node.clear()
+                node.update(members)
             else:
                 node[last] = value
         except (LookupError, TypeError) as error:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from decimal import Decimal
 from typing import Any, Final, Self
 
 MARK: Final = "\ud800"
@@ -11,6 +12,7 @@ MARK: Final = "\ud800"
 JSON_TABLE_SINCE: Final = (8, 0, 14)
 """The first version of MySQL whose JSON_TABLE can read and write such values."""
 _MARKED: Final = re.compile(f'"{MARK}(?:DECIMAL ([^"]*)"|\\w+ ([^"]*"))')
+_STRING_OR_FRACTION: Final = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"|(-?\d+(?=[.e])(?:\.\d+)?(?:e[-+]?\d+)?)')
 
 
 class Number(str):
@@ -53,3 +55,24 @@ def write_json(value: Any) -> str:
     if isinstance(value, dict):
         return "{" + ", ".join(f"{write_json(key)}: {write_json(member)}" for key, member in value.items()) + "}"
     return json.dumps(value, ensure_ascii=False)
+
+
+def selected_texts(text: str) -> list[str]:
+    """What a SELECT gives for a value from the binlog: in MySQL 8, and in 5.7, which shows 2.0 as 2."""
+    marked = text.marked if isinstance(text, TypedJson) else text
+
+    def shown(whole: str) -> str:
+        return unmarked(
+            _STRING_OR_FRACTION.sub(lambda match: _double(match[1], whole) if match[1] else match[0], marked)
+        )
+
+    return [shown(".0"), shown("")]
+
+
+def _double(text: str, whole: str) -> str:
+    """A DOUBLE in the server's notation. ``whole`` follows a number that has neither a point nor an exponent."""
+    number = Decimal(text).normalize()
+    plain = f"{number:f}"
+    if number.adjusted() < -15 or (number.adjusted() >= 15 and "." not in plain):
+        return f"{number:e}".replace("+", "")
+    return plain if "." in plain else plain + whole

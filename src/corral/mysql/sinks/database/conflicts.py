@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import logging
-from typing import TYPE_CHECKING, Any
+from decimal import Context, Decimal
+from operator import itemgetter
+from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.settings import ConflictRule
@@ -16,6 +18,9 @@ if TYPE_CHECKING:
     from corral.mysql.sinks.database.row_statements import RowChange, RowStatement, RowWriter
 
 log = logging.getLogger("corral.replicator")
+
+_PARSER_ERROR: Final = Decimal("1e-15")
+"""By this part MySQL's parser may miss a DOUBLE in JSON, as in rows that came from a dump."""
 
 
 class Conflicts:
@@ -53,9 +58,9 @@ class Conflicts:
         if not writer.has_key and self._has_applied(change):
             return
         current = self._read(writer, key) if writer.has_key else None
-        if _is_same(writer, current, after):
-            return
-        if not _is_same(writer, current, before):
+        if not _is_same(writer, current, before, _PARSER_ERROR):
+            if _is_same(writer, current, after, Decimal(0)):
+                return
             self.count += 1
             is_source = self._is_source_right(writer, current, after)
             log.warning(
@@ -95,33 +100,58 @@ class Conflicts:
             return bool(ours > theirs)
         # Both sides must decide alike.
         values = writer.values(after)
-        return _ordered(values) > _ordered({name: current[name] for name in values})
+        documents = {name for name, value in values.items() if _is_json(writer, name, value)}
+        return _ordered(values, documents) > _ordered({name: current[name] for name in values}, documents)
 
 
-def _is_same(writer: RowWriter, current: dict[str, Any] | None, row: Row | None) -> bool:
+def _is_same(writer: RowWriter, current: dict[str, Any] | None, row: Row | None, tolerance: Decimal) -> bool:
     if current is None or row is None:
         return current is None and row is None
-    values = writer.values(row)
     return all(
-        value == current[name] or _is_same_json(writer, name, value, current[name]) for name, value in values.items()
+        value == current[name]
+        or (_is_json(writer, name, value) and _is_same_json(_document(value), _document(current[name]), tolerance))
+        for name, value in writer.values(row).items()
     )
 
 
-def _is_same_json(writer: RowWriter, name: str, one: Any, other: Any) -> bool:
-    """Servers write the same value in several ways."""
+def _is_json(writer: RowWriter, name: str, value: Any) -> bool:
+    """Whether a column is JSON on one of the sides. MariaDB keeps it in a text column, whose own values are bytes."""
     column = writer.target.column(name)
-    if column is None or column.kind is not Kind.JSON or one is None or other is None:
+    return column is not None and (column.kind is Kind.JSON or (column.kind is Kind.STRING and isinstance(value, str)))
+
+
+def _document(text: str | bytes | None) -> Any:
+    """A JSON value apart from its notation, which differs between servers, and between the binlog and a SELECT."""
+    if text is None:
+        return None
+    try:
+        return [json.loads(text, parse_int=_number, parse_float=_number, object_pairs_hook=_object)]
+    except ValueError:
+        # A text column can have anything.
+        return text
+
+
+def _number(text: str) -> Decimal:
+    return Decimal(text).normalize(Context(prec=len(text)))
+
+
+def _object(members: list[tuple[str, Any]]) -> tuple[tuple[str, Any], ...]:
+    return tuple(sorted(members, key=itemgetter(0)))
+
+
+def _is_same_json(one: Any, other: Any, tolerance: Decimal) -> bool:
+    if type(one) is not type(other):
         return False
-    return bool(_json_value(one) == _json_value(other))
+    if isinstance(one, list | tuple):
+        return len(one) == len(other) and all(_is_same_json(a, b, tolerance) for a, b in zip(one, other, strict=True))
+    # Large whole numbers are ids, not measurements.
+    if isinstance(one, Decimal) and (one != one.to_integral_value() or abs(one) >= 2**64):
+        return bool(abs(one - other) <= abs(one) * tolerance)
+    return bool(one == other)
 
 
-def _json_value(text: str) -> Any:
-    # The last digits of a float differ between versions.
-    return json.loads(text, parse_float=lambda number: f"{float(number):.12g}")
-
-
-def _ordered(values: dict[str, Any]) -> str:
-    return repr(sorted(values.items()))
+def _ordered(values: dict[str, Any], documents: set[str]) -> str:
+    return repr(sorted((name, _document(each) if name in documents else each) for name, each in values.items()))
 
 
 def _shown(writer: RowWriter, row: Row | None) -> str:

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from corral.mysql.binlog.json_documents import selected_texts
 from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import ReplicationError
@@ -278,7 +279,10 @@ class RowWriter:
         if self._key:
             # The key also as it is: only so its index is used.
             return b"(" + b" AND ".join([self.key_condition(row), *parts]) + b")"
-        return b" AND ".join(parts) + b" LIMIT 1"
+        # Of two rows with 2 and 2.0 in their JSON, both may be found.
+        documents = [each for each in self._fields if each.kind is Kind.JSON and isinstance(row[each.index], str)]
+        order = b", ".join(_has_text(each, row[each.index]) + b" DESC" for each in documents)
+        return b" AND ".join(parts) + (b" ORDER BY " + order if order else b"") + b" LIMIT 1"
 
 
 def _is_inserted(each: _Field) -> bytes:
@@ -305,6 +309,12 @@ def _charset(column: Column, target: TableColumn, collations: Mapping[int, tuple
     return None if charset == "binary" else charset
 
 
+def _has_text(each: _Field, document: str) -> bytes:
+    """The condition that a column shows JSON as the binlog or MySQL 8 does."""
+    texts = map(literal_writer(Kind.JSON, None), dict.fromkeys((document, selected_texts(document)[0])))
+    return b"CAST(%s AS BINARY) IN (%s)" % (each.name, b", ".join(texts))
+
+
 def _same(each: _Field, value: Any) -> bytes:
     """Compare a column by its bytes: with most collations 'a' equals 'A'."""
     # A row can be found although it could not be written.
@@ -313,8 +323,11 @@ def _same(each: _Field, value: Any) -> bytes:
         return each.name + b" IS NULL"
     if each.column.kind is Kind.STRING and each.column.charset is not None:
         # The literal may be in another character set than the column.
-        converted = b"CONVERT(%s USING %s)" % (literal, each.column.charset.encode())
-        return b"CAST(%s AS BINARY) = CAST(%s AS BINARY)" % (each.name, converted)
+        form = b"CAST(CONVERT(%%s USING %s) AS BINARY)" % each.column.charset.encode()
+        # JSON that the snapshot has written has its numbers in another notation.
+        others = map(each.write, selected_texts(value)) if each.kind is Kind.JSON else ()
+        literals = dict.fromkeys([literal, *others])
+        return b"CAST(%s AS BINARY) IN (%s)" % (each.name, b", ".join(form % text for text in literals))
     if each.column.kind is Kind.JSON:
         # By its text, too: older versions wrote dates and binary values as strings.
         document = b"CAST(%s AS JSON)" % literal

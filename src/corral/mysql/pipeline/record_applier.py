@@ -5,10 +5,15 @@ from __future__ import annotations
 import base64
 import json
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import ReplicationError
 from corral.mysql.pipeline.record_rows import ImageReader, scale_of
+from corral.mysql.pipeline.time_units import UnitCheck
+from corral.mysql.servers import quoted, text_literal
+from corral.mysql.sinks.json_columns import time_unit
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -112,12 +117,26 @@ class RecordApplier:
         labels = {field: field if field.lower() in names else str(columns[field].name) for field in fields}
         scales = {column.name: scale_of(column) for column in schema.columns}
         labelled = tuple(replace(columns[field], name=labels[field]) for field in fields)
+        named = {each["field"] for each in schemas if "name" in each}
+        checks = {
+            labels[field]: UnitCheck(
+                f"{target}.{column.name}", time_unit(column), partial(self._has_value, target, str(column.name))
+            ).check
+            for field, column in columns.items()
+            if column.kind is Kind.DATETIME and field not in named
+        }
         reader = ImageReader(
             replace(table, schema=name.schema, name=name.table, columns=labelled),
             [{**each, "field": labels.get(each["field"])} for each in schemas],
             {labels[field]: scales[str(columns[field].name)] for field in fields},
+            checks,
         )
         return reader, key
+
+    def _has_value(self, table: TableName, column: str, value: str) -> bool:
+        return bool(
+            self._target.query(f"SELECT 1 FROM {quoted(*table)} WHERE {quoted(column)} = {text_literal(value)} LIMIT 1")
+        )
 
 
 def _key_fields(key: bytes | None) -> tuple[str, ...]:

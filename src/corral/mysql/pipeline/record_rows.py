@@ -36,11 +36,15 @@ class ImageReader:
     """Reads images that have the same fields."""
 
     def __init__(
-        self, table: Table, fields: Sequence[Mapping[str, Any]], scales: Mapping[str, int | None] | None = None
+        self,
+        table: Table,
+        fields: Sequence[Mapping[str, Any]],
+        scales: Mapping[str, int | None] | None = None,
+        checks: Mapping[str, Callable[[int], None]] | None = None,
     ) -> None:
         """``table`` has the target's column for each field, and ``fields`` their schemas, if records carry them.
 
-        ``scales`` has :func:`scale_of` for each field.
+        ``scales`` has :func:`scale_of` for each field. ``checks`` judge the numbers in some columns.
         """
         columns = tuple(
             replace(column, collation=_UTF8MB4) if column.kind is Kind.STRING and column.collation != BINARY else column
@@ -48,6 +52,9 @@ class ImageReader:
         )
         self.table = replace(table, columns=columns, primary_key=None)
         schemas = {field["field"]: field for field in fields}
+        self._checks = [
+            (index, checks[str(each.name)]) for index, each in enumerate(columns) if checks and each.name in checks
+        ]
         self._readers = [
             _unrounded(_reader(column, schemas.get(column.name, {})), (scales or {}).get(str(column.name)))
             for column in columns
@@ -55,6 +62,11 @@ class ImageReader:
 
     def row(self, image: Mapping[str, Any]) -> Row:
         """Raises ValueError with the column that does not fit."""
+        if self._checks:
+            fields = list(image.values())
+            for index, check in self._checks:
+                if isinstance(fields[index], int):
+                    check(fields[index])
         values = []
         for read, (name, value) in zip(self._readers, image.items(), strict=True):
             try:
@@ -138,7 +150,9 @@ def _timestamp(value: str) -> str:
 
 _READERS: Final[dict[Kind, Callable[[Any], Any]]] = {
     **dict.fromkeys((Kind.INTEGER, Kind.YEAR), _integer),
-    **dict.fromkeys((Kind.FLOAT, Kind.DOUBLE), float),
+    # Records have its shortest decimal, which a server does not find equal to the FLOAT.
+    Kind.FLOAT: lambda value: struct.unpack("<f", struct.pack("<f", float(value)))[0],
+    Kind.DOUBLE: float,
     Kind.DECIMAL: lambda value: Decimal(str(value)),
     Kind.BITS: lambda value: int(value) if isinstance(value, bool) else int.from_bytes(_bytes(value), "little"),
     Kind.TIMESTAMP: _timestamp,

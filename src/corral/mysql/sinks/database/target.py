@@ -13,6 +13,7 @@ from pymysql.constants import CLIENT
 
 from corral.mysql.binlog.events import Change
 from corral.mysql.binlog.rows import ABSENT
+from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import ConflictError, ReplicationError
 from corral.mysql.findings import raise_for_errors
 from corral.mysql.schema.definitions import show_create_table
@@ -351,8 +352,11 @@ class Target:
             statement = writer.delete_exactly(row)
             statement.counts = not writer.has_key
         else:
-            self._set_mode(writer.has_enum_error([row]))
             statement = writer.upsert(row)
+            if writer.has_enum_error([row]):
+                # Nobody has compared the types of the two sides, so only these columns are excused from strict mode.
+                enums = {column.name for column in writer.target.columns if column.kind is Kind.ENUM}
+                statement.generated |= enums
         self._add(statement)
 
     def delete_all(self, name: TableName) -> None:
@@ -378,7 +382,11 @@ class Target:
             self._queue.append(statement)
         else:
             self._queued_bytes += statement.size + len(statement.head)
-            if not isinstance(last, RowStatement) or not merged(last, statement, _STATEMENT_BYTES):
+            if (
+                not isinstance(last, RowStatement)
+                or last.generated != statement.generated
+                or not merged(last, statement, _STATEMENT_BYTES)
+            ):
                 self._queue.append(statement)
         if self._queued_bytes > _BATCH_BYTES:
             self._send()

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient
+from confluent_kafka.admin import AclBinding, AdminClient
 
 from corral.cli.replicator.tasks_file import read_tasks
 from corral.mysql.binlog.positions import Position
@@ -174,16 +174,17 @@ def test_a_consumer_builds_the_same_table(source: Database) -> None:
         assert broker.address.startswith(LOOPBACK)
 
 
+MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule required"
+SECURED = {
+    "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT",
+    "sasl.enabled.mechanisms": "PLAIN",
+    "sasl.mechanism.inter.broker.protocol": "PLAIN",
+    "listener.name.plaintext.plain.sasl.jaas.config": f'{MODULE} username="a" password="b" user_a="b" user_c="b";',
+}
+
+
 def test_records_of_unusual_tables_reach_a_secured_broker(source: Database, tmp_path: Path) -> None:
-    module = "org.apache.kafka.common.security.plain.PlainLoginModule required"
-    secured = {
-        "listener.security.protocol.map": "PLAINTEXT:SASL_PLAINTEXT",
-        "sasl.enabled.mechanisms": "PLAIN",
-        "sasl.mechanism.inter.broker.protocol": "PLAIN",
-        "listener.name.plaintext.plain.sasl.jaas.config": f'{module} username="a" password="b" user_a="b";',
-        "message.max.bytes": "2000000",
-        "transaction.max.timeout.ms": "60000",
-    }
+    secured = SECURED | {"message.max.bytes": "2000000", "transaction.max.timeout.ms": "60000"}
     source.run(
         "CREATE DATABASE odd",
         "USE odd",
@@ -196,7 +197,7 @@ def test_records_of_unusual_tables_reach_a_secured_broker(source: Database, tmp_
     with Broker(properties=secured) as broker:
         (tmp_path / "client.properties").write_text(
             "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n"
-            f'sasl.jaas.config={module} username="a" password="b";'
+            f'sasl.jaas.config={MODULE} username="a" password="b";'
         )
         (tmp_path / "tasks.toml").write_text(
             f'[tasks.odd]\nsource = {{}}\ninclude = ["odd.order*"]\n[tasks.odd.topics]\nbrokers = "{broker.address}"\n'
@@ -267,6 +268,36 @@ def test_a_task_survives_or_names_what_operators_do_to_its_topics(source: Databa
         assert run_until_written("p.run.u", 5)[-2:] == ["c", "c"]
 
 
+def test_check_names_the_settings_and_acls_at_which_a_run_would_fail(source: Database) -> None:
+    def allow(operation: str, name: str, kind: str = "TOPIC", pattern: str = "LITERAL") -> None:
+        acl = AclBinding(kind, name, pattern, "User:c", "*", operation, "ALLOW")
+        admin.create_acls([acl])[acl].result(LIMIT_S)
+
+    def expect(*problems: str, **properties: str) -> None:
+        def are_found() -> bool:
+            found = [each.problem for each in check_task(replace(task.settings, topics=topics)) if each.is_error]
+            return len(found) == len(problems) and all(map(str.endswith, found, problems))
+
+        topics = Topics(broker.address, "p", properties=login | {"sasl.username": "c"} | properties)
+        wait_until(are_found, limit_s=LIMIT_S)
+
+    source.run("CREATE DATABASE acl", "CREATE TABLE acl.t (id INT PRIMARY KEY)")
+    task = Task(source, source, "acl", include=("acl",))
+    login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.password": "b"}
+    authorizer = {"authorizer.class.name": "kafka.security.authorizer.AclAuthorizer", "super.users": "User:a"}
+    with Broker(properties=SECURED | authorizer) as broker:
+        admin = AdminClient({"bootstrap.servers": broker.address, "sasl.username": "a", **login})
+        expect("Write for p.positions, p.acl.t", "Read for p.positions", "corral-replicator-acl")
+        allow("READ", "p.", pattern="PREFIXED")
+        allow("DESCRIBE", "corral-replicator-acl", "TRANSACTIONAL_ID")
+        expect("Write for p.positions, p.acl.t", "Create for p.positions, p.acl.t", "corral-replicator-acl")
+        allow("WRITE", "p.", pattern="PREFIXED")
+        allow("WRITE", "corral-replicator-acl", "TRANSACTIONAL_ID")
+        allow("CREATE", "kafka-cluster", "BROKER")
+        expect()
+        expect("`acks` must be set to `all` when `enable.idempotence` is true (_INVALID_ARG)", acks="1")
+
+
 @pytest.mark.parametrize("schemas", [False, True])
 def test_topics_are_the_source_of_a_database(source: Database, schemas: bool) -> None:
     def wait_for_copies() -> None:
@@ -333,6 +364,11 @@ FOREIGN_RECORDS = {
     "nulls": ("k INT UNIQUE", [({"k": None}, change({"k": None})), ({"k": None}, None)], ((None,),)),
     "other_key": ("a INT PRIMARY KEY, b INT", [({"a": 1, "b": 1}, change({"a": 1, "b": 1}))], r"key .* is \(a, b\)"),
     "unavailable": ("v TEXT", [(None, change({"v": "__debezium_unavailable_value"}))], "lacks the value of v"),
+    "floats": ("k FLOAT PRIMARY KEY", [({"k": 0.1}, change({"k": 0.1})), ({"k": 0.1}, None)], ()),
+    "millis": ("v DATETIME(6)", [(None, change({"v": 1_700_000_000_000}))], "seems to count milliseconds"),
+    "micros": ("v DATETIME", [(None, change({"v": 1_700_000_000_000_000}))], "seems to count microseconds"),
+    "no_member": ("e ENUM('a')", [(None, change({"e": e})) for e in ("a", "", "a")], (("a",), ("",), ("a",))),
+    "cut": ("e ENUM('a'), v CHAR", [(None, change({"e": "", "v": "ab"}))], "would change a value.*'v'"),
     "shared": ("k INT PRIMARY KEY", [(None, change(None, op="t"))], "a truncate has no order"),
 }
 

@@ -92,14 +92,14 @@ def make_consumer(
     return Consumer(librdkafka_settings(properties, "consumer", defaults, required), logger=_log)
 
 
-def check_tuning(properties: ClientProperties) -> None:
-    """Raise ConfigError if librdkafka refuses a setting of the user. It connects to nothing."""
+def check_tuning(properties: ClientProperties, defaults: Mapping[str, Any] | None = None) -> None:
+    """Raise ConfigError if librdkafka refuses a setting of the user, beside ``defaults``. It connects to nothing."""
     if not properties.tuning:
         return
     from confluent_kafka import KafkaException, Producer
 
     try:
-        Producer({**properties.tuning, "log_level": 0}, logger=_log)
+        Producer({**(defaults or {}), **properties.tuning, "log_level": 0}, logger=_log)
     except KafkaException as error:
         raise ConfigError(explain(error.args[0])) from None
 

@@ -10,10 +10,11 @@ from corral.mysql.binlog.events import Change
 from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.errors import ReplicationError
 from corral.mysql.sinks.json_columns import json_writer
+from corral.mysql.sinks.old_keys import old_key_writer
 from corral.version import __version__
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from corral.mysql.binlog.events import Header, Rows, Transaction
     from corral.mysql.binlog.rows import Row
@@ -70,7 +71,9 @@ class Envelopes:
 class RecordEncoder:
     """Makes the records of one version of a table."""
 
-    def __init__(self, table: Table, labels: Sequence[str | None], server: str, decoders: Decoders) -> None:
+    def __init__(
+        self, table: Table, labels: Sequence[str | None], server: str, decoders: Decoders, *, has_old_keys: bool = False
+    ) -> None:
         """``labels`` has the name of each column in the records; None if it is hidden."""
         if not table.is_named:
             raise ReplicationError(
@@ -83,6 +86,10 @@ class RecordEncoder:
         self.decoders = decoders
         self._envelopes = Envelopes(server, table.schema, table.name)
         self._values = [json_writer(column, decoders) for column in table.columns]
+        self._key = {
+            index: old_key_writer(table, table.columns[index], decoders) if has_old_keys else self._values[index]
+            for index in table.primary_key or ()
+        }
         self._writers: dict[tuple[bool, ...], tuple[Callable[[Row], str], Callable[[Row], bytes | None]]] = {}
         self._for_all = self._writers_for((None,) * len(table.columns))
 
@@ -136,24 +143,28 @@ class RecordEncoder:
         """What writes the image and the key of rows that have the same columns as this one."""
         absent = tuple([value is ABSENT for value in row])
         if absent not in self._writers:
-            key = self.table.primary_key
-            if any(absent[index] for index in key or ()):
+            key = self._key
+            if any(absent[index] for index in key):
                 raise ReplicationError(
                     f"the log lacks the key of {self.table.schema}.{self.table.name}: set binlog_row_image=FULL at the"
                     " source, and let its clients connect again"
                 )
-            shown = [index for index, label in enumerate(self.labels) if label is not None and not absent[index]]
+            shown = {
+                index: self._values[index]
+                for index, label in enumerate(self.labels)
+                if label is not None and not absent[index]
+            }
             self._writers[absent] = self._compile(shown), self._compile(key, ".encode()") if key else lambda _: None
         return self._writers[absent]
 
-    def _compile(self, indexes: Iterable[int], suffix: str = "") -> Any:
+    def _compile(self, writers: Mapping[int, Callable[[Any], object] | None], suffix: str = "") -> Any:
         """A function that writes these columns of a row as an object. It is generated, as in ``binlog.rows``."""
         names: dict[str, object] = {}
         parts: list[str] = []
-        for index in indexes:
+        for index, write in writers.items():
             # Names are data here, never source text.
             names[f"name{index}"] = f"{',' if parts else ''}{json_string(str(self.labels[index]))}:"
-            names[f"write{index}"] = self._values[index]
-            value = f"row[{index}]" if self._values[index] is None else f"write{index}(row[{index}])"
+            names[f"write{index}"] = write
+            value = f"row[{index}]" if write is None else f"write{index}(row[{index}])"
             parts.append(f"{{name{index}}}{{'null' if row[{index}] is None else {value}}}")
         return eval('lambda row: f"{{' + "".join(parts) + '}}"' + suffix, names)

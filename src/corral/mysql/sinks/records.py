@@ -58,6 +58,8 @@ class RecordSink(Sink):
         """For the last version of each table, with its name after ``rename``."""
         self._sent_types: dict[TableName, SentTypes] = {}
         self._warned: set[TableName] = set()
+        self._has_old_keys = False
+        """See ``old_keys``."""
 
     @abstractmethod
     def write(self, table: TableName, records: list[Record], gtid: str | None) -> None:
@@ -270,7 +272,7 @@ class RecordSink(Sink):
         if self._source.server.is_mariadb and is_hash_column(columns[-1], None):
             hidden |= {column for column in columns if is_hash_column(column, self.schema(name))}
         labels = [None if column in hidden else names.get(column.lower(), column) for column in columns]
-        return RecordEncoder(table, labels, self._server, self._source.decoder)
+        return RecordEncoder(table, labels, self._server, self._source.decoder, has_old_keys=self._has_old_keys)
 
     def _encode(self, records: list[Record], name: TableName, encoder: RecordEncoder | None) -> list[Record]:
         """For a sink whose records have another format than plain JSON. Without ``encoder`` they have no rows."""

@@ -5,11 +5,12 @@ from __future__ import annotations
 import re
 import ssl
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from corral.kafka.admin.cluster import describe_cluster, describe_topics
 from corral.kafka.admin.configs import describe_topic_configs
 from corral.kafka.admin.offsets import list_offsets
+from corral.kafka.admin.permissions import describe_topic_operations, may_create_topic, may_write_transactions
 from corral.kafka.client.blocking import run_blocking
 from corral.kafka.client.client import KafkaClient
 from corral.kafka.client.errors import ClientError
@@ -17,6 +18,7 @@ from corral.kafka.client.librdkafka import check_tuning
 from corral.kafka.client.properties import parse_client_properties, read_client_properties
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import LATEST
+from corral.kafka.security.acls import Operation
 from corral.mysql.findings import Finding, some
 from corral.mysql.schema.selection import TableName
 from corral.system.settings.errors import ConfigError
@@ -24,7 +26,7 @@ from corral.system.settings.providers import read_resolved
 from corral.system.tls.key_stores import read_key, read_trusted
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable, Iterator, Mapping
     from pathlib import Path
 
     from corral.kafka.admin.cluster import TopicState
@@ -61,6 +63,11 @@ def positions_topic(prefix: str) -> str:
 def notices_topic(prefix: str) -> str:
     """The topic that tells of changes without records. A key is ``TOPIC`` or ``TOPIC:COLUMN``, a value the cause."""
     return f"{prefix}.unlogged"
+
+
+def heartbeat_topic(prefix: str) -> str:
+    """Debezium's name."""
+    return f"__debezium-heartbeat.{prefix}"
 
 
 def client_properties(topics: Topics) -> ClientProperties:
@@ -119,6 +126,43 @@ def check_positions(topics: Topics) -> Iterator[Finding]:
             yield Finding(False, problem, "set cleanup.policy=compact for this topic")
 
 
+def check_acls(topics: Topics, transactional_id: str, tables: Iterable[TableName]) -> list[Finding]:
+    """Whether the task may write its topics. Brokers before Kafka 2.3 tell only a part of that."""
+    positions, notices = positions_topic(topics.prefix), notices_topic(topics.prefix)
+    names = [positions, notices, *(topic_name(topics.prefix, table) for table in tables)]
+    names += [heartbeat_topic(topics.prefix)] if topics.heartbeat_s else []
+
+    async def find(client: KafkaClient) -> list[Finding]:
+        lacking: dict[str, list[str]] = {"Write": [], "Create": [], "Read": []}
+        for name, (exists, allowed) in (await describe_topic_operations(client, names)).items():
+            if Operation.WRITE not in allowed:
+                lacking["Write"].append(name)
+            if name == positions and Operation.READ not in allowed:
+                lacking["Read"].append(name)
+            if exists is False and Operation.CREATE not in allowed:
+                lacking["Create"].append(name)
+        # The ACL may be for the cluster.
+        if lacking["Create"] and await may_create_topic(client, lacking["Create"][0]):
+            del lacking["Create"]
+        findings = []
+        for acl, refused in lacking.items():
+            remedy = "give it that ACL, or create what is missing" if acl == "Create" else "give it that ACL"
+            if needed := [name for name in refused if name != notices]:
+                findings.append(Finding(True, f"the task lacks the ACL {acl} for {some(needed)}", remedy, True))
+            if notices in refused:
+                problem = f"the task lacks the ACL {acl} for {notices}, so it cannot tell of changes without records"
+                findings.append(Finding(False, problem, remedy))
+        if not await may_write_transactions(client, transactional_id):
+            problem = f"the task lacks the ACL Write for the transactional id {transactional_id}"
+            findings.append(Finding(True, problem, "give it that ACL", may_pass=True))
+        return findings
+
+    try:
+        return run_blocking(_client(topics), find)
+    except ClientError as error:
+        return [Finding(False, f"cannot tell whether the task has its ACLs: {error}", "check again")]
+
+
 def list_ends(topics: Topics, partitions: list[TopicPartition]) -> dict[TopicPartition, int] | None:
     """The high watermarks; None if a leader does not tell. Raises ConfigError and ClientError."""
     results = run_blocking(_client(topics), lambda client: list_offsets(client, partitions, LATEST, retry_s=0))
@@ -153,8 +197,10 @@ def portable_properties(path: Path) -> dict[str, str]:
     return entries
 
 
-def check_topics(topics: Topics, tables: Iterable[TableName]) -> Iterator[Finding]:
-    """Whether the brokers accept the task, and each table has a topic of its own."""
+def check_topics(
+    topics: Topics, tables: Iterable[TableName], producer: Mapping[str, Any] | None = None
+) -> Iterator[Finding]:
+    """Whether the brokers accept the task, and each table has a topic of its own. ``producer`` has its settings."""
     by_topic: dict[str, TableName] = {}
     for table in tables:
         topic = topic_name(topics.prefix, table)
@@ -163,7 +209,7 @@ def check_topics(topics: Topics, tables: Iterable[TableName]) -> Iterator[Findin
             yield Finding(True, f"{other} and {table} would share the topic {topic}", "rename one of them")
     try:
         properties = client_properties(topics)
-        check_tuning(properties)
+        check_tuning(properties, producer)
         run_blocking(KafkaClient(properties, CLIENT_ID, retry_s=_CHECK_S, fail_fast=True), KafkaClient.metadata)
     except ConfigError as error:
         yield Finding(True, str(error), "correct this setting in topics.properties")

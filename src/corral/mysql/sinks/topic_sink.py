@@ -31,9 +31,11 @@ from corral.mysql.sinks.connect_schemas import ConnectSchemas, heartbeat_record
 from corral.mysql.sinks.records import RecordSink, SentTypes, tables_from_json, tables_to_json
 from corral.mysql.sinks.topic_clients import (
     CLIENT_ID,
+    check_acls,
     check_positions,
     check_topics,
     client_properties,
+    heartbeat_topic,
     notices_topic,
     positions_topic,
     table_of_topic,
@@ -66,6 +68,8 @@ _LINGER_MS: Final = 100
 """Fewer requests cost the brokers less. It delays nothing, because each commit flushes."""
 _TRUNCATED: Final = "__corral.truncated.partition"
 """The header of a truncate record of which each partition has a copy. Its value is the number of the partition."""
+_PURGED: Final = (KafkaError._PURGE_QUEUE, KafkaError._PURGE_INFLIGHT)
+"""The errors of records that were dropped because their transaction had failed."""
 _QUEUED_BYTES: Final = 8 * 1024 * 1024
 """About this much waits for the brokers at most. A limit of librdkafka would also refuse a single larger record."""
 
@@ -119,9 +123,16 @@ class TopicSink(RecordSink):
     @staticmethod
     def check(settings: TaskSettings, tables: list[TableName]) -> Iterator[Finding]:
         assert settings.topics is not None
-        findings = list(check_topics(settings.topics, map(settings.selection.target, tables)))
+        targets, transactional_id = list(map(settings.selection.target, tables)), _transactional_id(settings.name)
+        producer = {
+            "transactional.id": transactional_id,
+            "transaction.timeout.ms": _TIMEOUTS_MS[0],
+            "enable.idempotence": True,
+        }
+        findings = list(check_topics(settings.topics, targets, producer))
         yield from findings
         if not any(finding.is_error for finding in findings):
+            yield from check_acls(settings.topics, transactional_id, targets)
             yield from check_positions(settings.topics)
 
     def open(self) -> None:
@@ -134,6 +145,7 @@ class TopicSink(RecordSink):
             self._take_over()
             is_new = self.checkpoint.position is None
             wanted = _PARTITIONER if is_new else self._metadata.get("partitioner", _UNVERSIONED_PARTITIONER)
+            self._has_old_keys = wanted == _UNVERSIONED_PARTITIONER and not self._topics.schemas
             if wanted != self._partitioner:
                 self._partitioner = wanted
                 self._take_over()
@@ -178,7 +190,7 @@ class TopicSink(RecordSink):
                 "linger.ms": _LINGER_MS,
             }
             required = {
-                "transactional.id": f"corral-replicator-{self._name}",
+                "transactional.id": _transactional_id(self._name),
                 "error_cb": self._note_error,
                 "on_delivery": self._delivered,
                 "delivery.report.only.error": True,
@@ -200,8 +212,11 @@ class TopicSink(RecordSink):
 
     def _poll_errors(self) -> None:
         """Run the callbacks that tell why a call has failed. A fatal error is raised once more there."""
-        with suppress(KafkaException):
-            self._producer.poll(0)
+        try:
+            with suppress(SystemError):
+                self._producer.poll(0)
+        except KafkaException as raised:
+            self._note_error(raised.args[0])
 
     @contextmanager
     def _explained(self) -> Iterator[None]:
@@ -212,8 +227,14 @@ class TopicSink(RecordSink):
             raise ReplicationError(str(raised)) from raised
         except ClientError as raised:
             raise UnreachableError(f"the brokers: {raised}") from raised
-        except KafkaException as raised:
-            error, topic = self._error or (raised.args[0], "")
+        except (KafkaException, SystemError) as raised:
+            # The library calls on_delivery although it has raised a fatal error, which Python then wraps.
+            cause = raised.__cause__ if isinstance(raised, SystemError) else raised
+            if not isinstance(cause, KafkaException):
+                raise
+            error, topic = self._error or (cause.args[0], "")
+            if error.code() in _PURGED:
+                error, topic = cause.args[0], ""
             text = f"{error.str()} ({self._connection_error})" if self._connection_error else error.str()
             place = f"{self._tables[topic]} in the topic {topic}" if topic in self._tables else topic or "the brokers"
             if error.code() == KafkaError._INVALID_ARG:
@@ -487,15 +508,16 @@ class TopicSink(RecordSink):
                     queued = 0
                     producer.flush()
             self._queued_bytes = queued
-        except KafkaException as error:
+        except (KafkaException, SystemError) as error:
             self._poll_errors()
-            self._error = self._error or (error.args[0], topic)
+            if isinstance(error, KafkaException):
+                self._error = self._error or (error.args[0], topic)
             with self._explained():
                 raise
 
     def _delivered(self, error: KafkaError | None, message: Any) -> None:
         # After one failure, the client purges the other records.
-        if error is not None and (self._error is None or self._error[0].code() == KafkaError._PURGE_QUEUE):
+        if error is not None and (self._error is None or self._error[0].code() in _PURGED):
             self._error = error, message.topic()
 
     def reach(self, checkpoint: Checkpoint, gtid: str | None) -> None:
@@ -519,18 +541,25 @@ class TopicSink(RecordSink):
         if self._topics.heartbeat_s and time.monotonic() >= self._heartbeat_due_s:
             self._heartbeat_due_s = time.monotonic() + self._topics.heartbeat_s
             heartbeat = heartbeat_record(self._prefix, has_schemas=self._topics.schemas)
-            self._create(topic := f"__debezium-heartbeat.{self._prefix}")
+            self._create(topic := heartbeat_topic(self._prefix))
             self._produce(topic, [heartbeat])
         self._produce(self._positions, [(self._name.encode(), json.dumps(checkpoint).encode(), None)])
         with self._explained():
             self._producer.flush()
             if self._error is not None:
+                if self._error[0].code() in _PURGED:
+                    # The failed transaction is still open, so this raises the reason for the purge.
+                    self._producer.begin_transaction()
                 raise KafkaException(self._error[0])
             self._producer.commit_transaction(_LIMIT_S)
         self._is_open, self._queued_bytes = False, 0
         self._noted.clear()
         if self._notes is not None and self._notes.read() != self._note:
             self._notes.write(self._note, now=True)
+
+
+def _transactional_id(task: str) -> str:
+    return f"corral-replicator-{task}"
 
 
 async def _create_compacted(client: KafkaClient, name: str) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from contextlib import closing
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -19,6 +19,8 @@ from corral.mysql.verify.comparison import compare
 from corral.mysql.verify.repair import Repair
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from corral.mysql.schema.selection import TableName
     from corral.mysql.settings import TaskSettings
     from corral.mysql.verify.comparison import TableResult
@@ -64,7 +66,7 @@ def verify_task(settings: TaskSettings, *, patience: float, repair: bool, yes: b
     if settings.writes_records or settings.source_topics is not None:
         raise click.ClickException(f"{settings.name} is not compared, because only two databases can be")
     different = []
-    with report_errors(ReplicationError, pymysql.Error):
+    with report_errors(ReplicationError), _report_server_errors(settings.name):
         for result in compare(settings, patience, _show_progress):
             _show(settings.name, result)
             count = len(result.missing) + len(result.added) + len(result.changed)
@@ -77,6 +79,14 @@ def verify_task(settings: TaskSettings, *, patience: float, repair: bool, yes: b
             if not is_same:
                 different.append(str(result.name))
     return different
+
+
+@contextmanager
+def _report_server_errors(name: str) -> Iterator[None]:
+    try:
+        yield
+    except pymysql.Error as error:
+        raise click.ClickException(f"{name} is not compared: {error.args[-1]}") from error
 
 
 def _repair(settings: TaskSettings, patience_s: float, result: TableResult, count: int) -> bool:

@@ -7,6 +7,7 @@ import time
 from contextlib import closing
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
+from uuid import UUID
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -369,6 +370,11 @@ FOREIGN_RECORDS = {
     "micros": ("v DATETIME", [(None, change({"v": 1_700_000_000_000_000}))], "seems to count microseconds"),
     "no_member": ("e ENUM('a')", [(None, change({"e": e})) for e in ("a", "", "a")], (("a",), ("",), ("a",))),
     "cut": ("e ENUM('a'), v CHAR", [(None, change({"e": "", "v": "ab"}))], "would change a value.*'v'"),
+    "uuids": (
+        "k UUID PRIMARY KEY",
+        2 * [({"k": "A" * 22 + "=="}, change({"k": "A" * 22 + "=="}))],
+        ((str(UUID(int=0)),),),
+    ),
     "shared": ("k INT PRIMARY KEY", [(None, change(None, op="t"))], "a truncate has no order"),
 }
 

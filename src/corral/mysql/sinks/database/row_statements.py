@@ -51,7 +51,7 @@ class RowStatement:
     changes: list[RowChange] = field(default_factory=list)
     """What it does, if conflicts are solved row by row."""
     generated: frozenset[str] = frozenset()
-    """The generated columns of its table."""
+    """The columns whose values strict mode may refuse: generated ones, and an ENUM that gets its error value."""
     size: int = field(init=False)
 
     def __post_init__(self) -> None:
@@ -136,15 +136,15 @@ class RowWriter:
         self._key = [by_name[name] for name in target.key if name in by_name]
         if len(self._key) < len(target.key):
             self._key = []
-        first = self._fields[0].name if self._fields else self._constants[0][0]
+        # In MySQL 5.7, IF drops the types inside JSON.
+        written = [each.name for each in sorted(self._fields, key=lambda each: each.column.kind is Kind.JSON)]
+        first = written[0] if written else self._constants[0][0]
         is_same = b" AND ".join(map(_is_inserted, self._key)) or first + b" <> " + first
-        duplicate = b" ON DUPLICATE KEY UPDATE %s = IF(%s, %%s, %s)" % tuple(
-            each.replace(b"%", b"%%") for each in (first, is_same, _RAISE_COLLISION)
-        )
-        self._keep = duplicate % first
-        self._overwrite = duplicate % (b"VALUES(%s)" % first) + b"".join(
-            b", %s = VALUES(%s)" % (each.name, each.name) for each in self._fields[1:]
-        )
+        # Both branches have the column's type. A server would convert another one, or refuse it beside a UUID.
+        duplicate = b" ON DUPLICATE KEY UPDATE %s = IF(%s OR %s, " % (first, is_same, _RAISE_COLLISION)
+        self._keep = duplicate + b"%s, %s)" % (first, first)
+        self._overwrite = duplicate + b"VALUES(%s), %s)" % (first, first)
+        self._overwrite += b"".join(b", %s = VALUES(%s)" % (name, name) for name in written[1:])
 
     def target_name(self, column: str) -> str:
         """What a column of the source is called at the target."""

@@ -16,6 +16,7 @@ from corral.mysql.verify.repair import Repair
 from tests.support.interop.databases import Database
 from tests.support.interop.replicated import LIMIT_S, Task
 
+PAIRS = [("mysql-5.7", "mysql-5.7"), ("mysql-9", "mysql-8.0")]
 COLUMNS = {
     "BIT(1)": "1",
     "BIT(20)": "5",
@@ -46,7 +47,7 @@ COLUMNS = {
 SAME = {"UNSIGNED INTEGER": "INTEGER", "TIMESTAMP": "DATETIME"}
 
 
-@pytest.fixture(scope="module", params=[("mysql-9", "mysql-8.0"), ("mysql-5.7", "mysql-5.7")], ids="-to-".join)
+@pytest.fixture(scope="module", params=PAIRS, ids="-to-".join)
 def pair(request, tmp_path_factory):
     directory = tmp_path_factory.mktemp("pair")
     source, target = request.param
@@ -193,3 +194,15 @@ def test_both_sides_choose_the_same_of_two_rows_that_are_equally_new(pair):
         for task in (there, back, there):
             task.catch_up()
         assert differences(there) == []
+
+
+@pytest.mark.parametrize("pair", PAIRS[:1], indirect=True, scope="module", ids="-to-".join)
+def test_half_a_surrogate_pair_stops_the_snapshot(pair):
+    source, target = pair
+    source.run(
+        "CREATE DATABASE half",
+        "CREATE TABLE half.t (id INT PRIMARY KEY, d JSON)",
+        "INSERT INTO half.t VALUES (1, JSON_ARRAY(_utf8mb4 X'edb080'))",
+    )
+    with Task(source, target, "half", include=("half",)) as task, pytest.raises(ReplicationError, match="not UTF-8"):
+        task.fail()

@@ -35,12 +35,20 @@ if TYPE_CHECKING:
     from corral.mysql.servers import Address
 
 
+def _read_json(value: bytes) -> str:
+    try:
+        # MySQL 5.7 does not escape the line breaks in a long binary value.
+        return value.replace(b"\n", b"\\n").decode()
+    except UnicodeDecodeError as error:
+        shown = value[max(0, error.start - 40) : error.end + 40]
+        raise ReplicationError(f"a JSON value is not UTF-8, at {shown!r}: correct it, and start the task") from error
+
+
 _PARSERS: Final[dict[Kind, Callable[[bytes], Any]]] = {
     **dict.fromkeys((Kind.INTEGER, Kind.BITS, Kind.YEAR, Kind.ENUM, Kind.SET), int),
     **dict.fromkeys((Kind.FLOAT, Kind.DOUBLE), float),
     **dict.fromkeys((Kind.DATE, Kind.TIME, Kind.DATETIME, Kind.TIMESTAMP), bytes.decode),
-    # MySQL 5.7 does not escape the line breaks in a long binary value.
-    Kind.JSON: lambda value: value.replace(b"\n", b"\\n").decode(),
+    Kind.JSON: _read_json,
     **dict.fromkeys((Kind.STRING, Kind.GEOMETRY, Kind.VECTOR), bytes),
     Kind.DECIMAL: lambda value: Decimal(value.decode()),
 }

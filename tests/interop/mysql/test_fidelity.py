@@ -326,6 +326,10 @@ def test_a_prepared_table_must_keep_the_values(shop: Shop) -> None:
     ):
         shop.at_target(f"CREATE OR REPLACE TABLE @@.t ({columns})", f"ALTER TABLE @@.t {change}")
         assert sum(finding.is_error for finding in check_task(shop.task().settings)) == count, change
+    shop.at_target(f"CREATE OR REPLACE TABLE @@.t ({columns})", "ALTER TABLE @@.t MODIFY v VARCHAR(3)")
+    for is_error in (False, True):
+        assert [each.is_error for each in check_task(shop.task().settings) if "may cut" in each.problem] == [is_error]
+        shop.run("SET sql_mode = ''", "REPLACE INTO t (id, e) VALUES (1, 'unknown')")
     shop.at_target(f"CREATE OR REPLACE TABLE @@.t ({columns})", "CREATE TABLE @@.u (id INT PRIMARY KEY)")
     shop.run("CREATE TABLE u (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES t (id) ON DELETE CASCADE)")
     assert ["ON DELETE CASCADE" in each.problem for each in check_task(shop.task().settings) if each.is_error] == [True]

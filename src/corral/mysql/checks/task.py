@@ -400,7 +400,7 @@ def _check_target_tables(
         if settings.selection.target(name) in existing:
             for finding in check_prepared_table(source, target, settings.selection, name):
                 # After start_at, the binlog may have the schema change that makes them alike.
-                yield finding._replace(is_error=settings.start_at is None)
+                yield finding._replace(is_error=finding.is_error and settings.start_at is None)
     if not settings.first_copy:
         return
     full = [

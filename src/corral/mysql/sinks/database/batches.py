@@ -10,7 +10,7 @@ import pymysql
 from corral.mysql.errors import CollisionError, ConflictError
 from corral.mysql.schema.json_expressions import SUBQUERY
 from corral.mysql.sinks.database.row_statements import COLLISION, RowStatement
-from corral.mysql.sinks.database.strict_mode import is_of_generated_column, run_without_strict_mode
+from corral.mysql.sinks.database.strict_mode import is_of_lax_column, run_without_strict_mode
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -64,7 +64,7 @@ def _missing(statement: RowStatement, met: int) -> ConflictError:
 
 
 def _needs_lax_mode(statement: RowStatement | bytes, error: pymysql.DatabaseError) -> bool:
-    return isinstance(statement, RowStatement) and is_of_generated_column(statement, error.args[0], str(error.args[-1]))
+    return isinstance(statement, RowStatement) and is_of_lax_column(statement, error.args[0], str(error.args[-1]))
 
 
 def _raise_explained(error: pymysql.DatabaseError, statement: bytes) -> NoReturn:

@@ -50,7 +50,7 @@ class RowStatement:
     """Whether it must meet exactly as many rows as it has."""
     changes: list[RowChange] = field(default_factory=list)
     """What it does, if conflicts are solved row by row."""
-    generated: frozenset[str] = frozenset()
+    lax_columns: frozenset[str] = frozenset()
     """The columns whose values strict mode may refuse: generated ones, and an ENUM that gets its error value."""
     size: int = field(init=False)
 
@@ -105,7 +105,7 @@ class RowWriter:
         self.target = target
         self._compares_rows = compares_rows
         generated = frozenset(column.name for column in target.columns if column.is_generated)
-        self._statement = partial(RowStatement, generated=generated)
+        self._statement = partial(RowStatement, lax_columns=generated)
         self._fields: list[_Field] = []
         self._constants: list[tuple[bytes, bytes]] = []
         """Names and values of hidden columns."""

@@ -23,12 +23,12 @@ _OF_COLUMNS: Final = (1048, 1263, 1264, 1265, _WRONG_VALUE, 1300, 1364, 1366, 14
 _COLUMN: Final = re.compile(r" column (?:`.*`\.)?['`](.*)['`] at row \d+$", re.DOTALL)
 
 
-def is_of_generated_column(statement: RowStatement, code: int, message: str) -> bool:
-    """Whether an error or a warning concerns no value that the statement writes."""
+def is_of_lax_column(statement: RowStatement, code: int, message: str) -> bool:
+    """Whether an error or a warning concerns only the ``lax_columns`` of a statement."""
     if match := _COLUMN.search(message):
-        return match[1] in statement.generated
+        return match[1] in statement.lax_columns
     is_of_operand = code == _WRONG_VALUE and message.startswith(("Truncated incorrect ", "Incorrect "))
-    return bool(statement.generated) and (is_of_operand or code in _OF_EXPRESSIONS)
+    return bool(statement.lax_columns) and (is_of_operand or code in _OF_EXPRESSIONS)
 
 
 def run_without_strict_mode(connection: Any, statement: RowStatement) -> int:
@@ -42,7 +42,7 @@ def run_without_strict_mode(connection: Any, statement: RowStatement) -> int:
             for level, code, text in query(connection, "SHOW WARNINGS"):
                 message = text.decode(errors="replace")
                 is_changed = level != b"Note" and int(code) in _OF_COLUMNS
-                if is_changed and not is_of_generated_column(statement, int(code), message):
+                if is_changed and not is_of_lax_column(statement, int(code), message):
                     raise ReplicationError(f"the target would change a value: {message}: give it the source's type")
     finally:
         if connection.open:

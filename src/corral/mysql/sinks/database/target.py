@@ -356,7 +356,7 @@ class Target:
             if writer.has_enum_error([row]):
                 # Nobody has compared the types of the two sides, so only these columns are excused from strict mode.
                 enums = {column.name for column in writer.target.columns if column.kind is Kind.ENUM}
-                statement.generated |= enums
+                statement.lax_columns |= enums
         self._add(statement)
 
     def delete_all(self, name: TableName) -> None:
@@ -384,7 +384,7 @@ class Target:
             self._queued_bytes += statement.size + len(statement.head)
             if (
                 not isinstance(last, RowStatement)
-                or last.generated != statement.generated
+                or last.lax_columns != statement.lax_columns
                 or not merged(last, statement, _STATEMENT_BYTES)
             ):
                 self._queue.append(statement)

@@ -42,7 +42,7 @@ def test_there_and_back(apache: ApacheServer, zookeeper_shared: Address, tmp_pat
         "diff --acl /a /back",
         f"find {apache.address}",
     )
-    assert [result.status for result in results] == [0, 0, 0, 0, 1]
+    assert [result.status for result in results] == [0, 0, 0, 0, 1], results
     assert below(zookeeper_shared.server, "/back") == WHOLE
     results = shell(
         apache.address,

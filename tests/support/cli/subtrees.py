@@ -32,13 +32,15 @@ class Result(NamedTuple):
         return [json.loads(line) for line in self.out.splitlines()]
 
 
-def shell(address: str, *lines: str, as_json: bool = False, dry_run: bool = False) -> list[Result]:
+def shell(
+    address: str, *lines: str, as_json: bool = False, dry_run: bool = False, connect_s: float = 0.2
+) -> list[Result]:
     """What each line said, in one shell."""
 
     async def run() -> list[Result]:
         results = []
         out, err = io.StringIO(), io.StringIO()
-        made = Shell(Output(as_json=as_json, out=out, err=err), Connecting(5.0, 0.2), COMMANDS, dry_run=dry_run)
+        made = Shell(Output(as_json=as_json, out=out, err=err), Connecting(5.0, connect_s), COMMANDS, dry_run=dry_run)
         await made.connect(address)
         for line in lines:
             for stream in (out, err):

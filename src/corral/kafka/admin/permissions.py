@@ -60,7 +60,7 @@ async def may_create_topic(client: KafkaClient, name: str) -> bool:
 
 
 async def may_write_transactions(client: KafkaClient, transactional_id: str) -> bool:
-    """No request tells that. So this aborts for a producer that nobody has: the broker checks the ACL first."""
+    """Kafka has no request for this. So it sends EndTxn for an unused producer id: brokers check the ACL first."""
     request = EndTxnRequest(transactional_id=transactional_id, producer_id=_NO_PRODUCER, producer_epoch=0)
 
     async def attempt() -> EndTxnResponse:

@@ -81,7 +81,7 @@ async def fetch_progress(
     """The map of each partition that a move has begun to copy. Raises ClientError, MoveError.
 
     A transaction does not become visible in all partitions at once, and one of another move can hide it. With
-    ``settled``, the map has every copy that somebody could read before this call.
+    ``settled``, the map has every copy that was visible to consumers before this call.
     """
     return maps_of(await fetch_entries(client, slots, settled=settled), move)
 

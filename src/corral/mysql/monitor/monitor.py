@@ -75,7 +75,7 @@ class Monitor:
 
     async def _tell_all(self, new: list[Notice], channel: Channel, unsent: deque[Notice]) -> None:
         """An outage often takes the mail server or the chat with it, so what they have missed comes later."""
-        # Nobody needs to hear late of a problem about which there is newer word.
+        # A new notice replaces an unsent one about the same problem.
         subjects = {(notice.task, notice.kind) for notice in new}
         notices = [notice for notice in unsent if (notice.task, notice.kind) not in subjects] + new
         unsent.clear()

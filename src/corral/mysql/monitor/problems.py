@@ -66,7 +66,7 @@ def find_problems(task: Task, limits: Limits, now_ms: int) -> Iterator[Problem]:
     elif state is State.NO_WORKER and silent_s > limits.no_worker_s:
         yield Problem(task.name, "no worker", "is not run by any process")
     elif report.failing_ms and now_ms - report.failing_ms > limits.retrying_s * 1000:
-        # The state begins anew with each attempt that gets as far as a report, and with each worker.
+        # The age of the state would not do: each attempt that reports, and each new worker, resets it.
         yield Problem(task.name, "retrying", f"does not get on: {report.failure}")
     elif state is State.RETRYING:
         if now_ms - report.since_ms > limits.retrying_s * 1000:

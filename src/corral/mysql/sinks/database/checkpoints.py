@@ -131,7 +131,7 @@ class CheckpointStore:
         self._runner = int(runner) + 1
         query(connection, f"UPDATE {_TASKS} SET runner = {self._runner} WHERE name = {self._task}")
         query(connection, "COMMIT")
-        # A server completes a schema change whose client is gone. Until then the tables look as if it had not begun.
+        # A server finishes DDL even if the client has disconnected. Until then, the tables look unchanged.
         # In one statement, so that a process that stands still does not keep the lock.
         self._wait(connection, f"IF(GET_LOCK({self._lock}, 3600), RELEASE_LOCK({self._lock}), 0)")
         tables = {

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 def with_index_names(text: str, sql_mode: int, target: Target, table: TableName, columns: Mapping[str, str]) -> str:
     """An ALTER TABLE with the target's names for the indexes that it drops or changes.
 
-    ``columns`` are the names of the table's columns at the target, by those of the source in small letters.
+    ``columns`` maps the source's column names, in lower case, to the target's.
     """
     where = "table_schema = {} AND table_name = {} AND seq_in_index = 1".format(*map(text_literal, table))
     rows = target.query(f"SELECT index_name, column_name FROM information_schema.statistics WHERE {where}")

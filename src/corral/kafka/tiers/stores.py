@@ -34,6 +34,7 @@ _DELETED_AT_ONCE: Final = 1000
 """The most that S3 takes."""
 _MISSING: Final = ("404", "NoSuchKey", "NotFound")
 _READ_ATTEMPTS: Final = 3
+_CREATE_ATTEMPTS: Final = 3
 
 
 class StoreError(Exception):
@@ -120,11 +121,9 @@ class Folder:
         path = self._path / name
         # Several brokers may write the same object at the same time.
         part = path.with_name(f"{path.name}.{os.urandom(4).hex()}{_PART}")
-        self._check()
         try:
-            is_new = not path.parent.is_dir()
-            path.parent.mkdir(parents=True, exist_ok=True)
-            with part.open("wb") as copy:
+            copy, is_new = self._create(part)
+            with copy:
                 shutil.copyfileobj(file, copy, _CHUNK_BYTES)
                 copy.flush()
                 os.fsync(copy.fileno())
@@ -136,6 +135,19 @@ class Folder:
             with suppress(OSError):
                 part.unlink()
             raise StoreError(f"cannot write {path}: {error.strerror}") from error
+
+    def _create(self, path: Path, attempts: int = _CREATE_ATTEMPTS) -> tuple[BinaryIO, bool]:
+        """Open a new file, and say whether its directory is new, too."""
+        self._check()
+        is_new = not path.parent.is_dir()
+        try:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            return path.open("wb"), is_new
+        except (FileNotFoundError, FileExistsError):
+            # A deletion of other objects removes the directory if it finds it empty.
+            if attempts == 1:
+                raise
+            return self._create(path, attempts - 1)[0], True
 
     def get(self, name: str, position: int = 0, size: int | None = None) -> bytes:
         """See :class:`Store`."""
@@ -195,10 +207,12 @@ class Folder:
     def delete_all(self, prefix: str) -> None:
         """See :class:`Store`."""
         path = self._path / prefix
+        # All replicas delete at the same time, and a strict pass would end at the first file that another has deleted.
+        shutil.rmtree(path, ignore_errors=True)
         try:
-            shutil.rmtree(path)
+            shutil.rmtree(path)  # only to learn why something is left
         except FileNotFoundError:
-            return
+            pass
         except OSError as error:
             raise StoreError(f"cannot delete {path}: {error.strerror}") from error
         with suppress(OSError):  # others are in it

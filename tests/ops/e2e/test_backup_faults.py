@@ -208,6 +208,32 @@ def test_znodes_that_the_client_cannot_see_completely(tmp_path):
             command("shell", "--server", new.address, "set", "/public", "changed", status=1)
 
 
+def check_expired_tombstone_is_named(source, topic, folder, monkeypatch):
+    """The key c is deleted after it was read. The first attempt fails just before it looks for such keys."""
+    fetch = reading.Reader._fetch
+
+    def is_expired():
+        fill(source, topic, ["last"], key="z")
+        return all(each.key != b"c" for each in source.records(topic))
+
+    async def fetch_slowly(reader, leader, partitions):
+        response = await fetch(reader, leader, partitions)
+        if b"old" in response.responses[0].partitions[0].records:
+            producer = producer_of(source)
+            producer.produce(topic, None, "c")
+            producer.flush()
+            wait_until(is_expired)
+        return response
+
+    with monkeypatch.context() as patch:
+        patch.setattr(reading.Reader, "_fetch", fetch_slowly)
+        patch.setattr(records, "has_deleted_keys", None)
+        command("backup", folder, "-b", source.address, status=1)
+    missing = f"Missing: {topic}-0: tombstones may have expired"
+    assert missing in command("backup", folder, "-b", source.address, status=3)
+    assert missing in command("restore", folder, "-b", source.address, "--resume", "--dry-run", status=None)
+
+
 @pytest.mark.parametrize("has_begun", [False, True])
 def test_compaction_during_a_backup_neither_loses_nor_revives_a_key(brokers, tmp_path, monkeypatch, has_begun):
     topic, target = f"table-{has_begun}", brokers[1]
@@ -234,7 +260,8 @@ def test_compaction_during_a_backup_neither_loses_nor_revives_a_key(brokers, tmp
         monkeypatch.setattr(reading, "FETCH_BYTES", 1)
         output = command("backup", tmp_path, "-b", source.address)
         assert "intact" in output
-        assert f"reading {topic}-0 took longer than its delete.retention.ms" in output
+        if has_begun:
+            check_expired_tombstone_is_named(source, topic, tmp_path.with_name(f"{tmp_path.name}-slow"), monkeypatch)
     command("restore", tmp_path, "-b", target.address, "--yes")
     assert {each.key: each.value for each in target.records(topic)} == {b"b": b"new", b"c": b"old", b"z": b"last"}
 

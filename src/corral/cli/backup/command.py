@@ -99,8 +99,7 @@ def backup(
         if job.is_continued:
             click.echo(f"Going on with the backup of {plan.made}.")
         with progress("saving records", job.offset_count, is_alone=True) as advance:
-            warnings = job.save_records(advance)
-        _print_warnings(warnings)
+            job.save_records(advance)
         with progress("checking", job.offset_count, is_alone=True) as advance:
             records, missing = job.finish(advance)
     if plan.has_topics:

@@ -44,6 +44,8 @@ class Topic:
     identity: Identity = field(default_factory=lambda: Identity(None, None))
     hidden: list[tuple[int, int, int]] = field(default_factory=list)
     """Partition, first and next offset of what an open transaction kept out of the backup."""
+    outrun: list[int] = field(default_factory=list)
+    """Partitions in which tombstones of saved records may have expired before they were read."""
 
     @property
     def effective(self) -> dict[str, str]:

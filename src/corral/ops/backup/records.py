@@ -13,20 +13,22 @@ from corral.kafka.admin.offsets import list_offsets
 from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.partitions import LATEST, TopicPartition
 from corral.kafka.protocol.primitives import ProtocolError
-from corral.kafka.records.batch import HEADER_BYTES, BatchHeader, scan_records
+from corral.kafka.records.batch import HEADER_BYTES, BatchHeader, read_records, scan_records
 from corral.kafka.records.compression import decompress
 from corral.kafka.records.fetched import whole_batches
 from corral.move.client import MoveClient
-from corral.move.copy.batches import select
+from corral.move.copy.batches import NO_LIMIT, select
 from corral.move.copy.reading import ReadOptions, reading
 from corral.move.inventory import describe_open
 from corral.move.topic_settings import batch_limit
-from corral.ops.backup.archive import BATCHES, DELETED, PLAIN_BATCHES, PLAN, BackupError, RecordObject
+from corral.ops.backup.archive import BATCHES, DELETED, PLAIN_BATCHES, PLAN, BackupError, RecordObject, record_objects
+from corral.ops.backup.deleted_keys import has_deleted_keys
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from corral.kafka.client.properties import ClientProperties
+    from corral.kafka.records.batch import Record
     from corral.move.copy.batches import Copied
     from corral.move.copy.reading import Chunk
     from corral.ops.backup.archive import Archive
@@ -70,7 +72,7 @@ class PartitionSaver:
         self._has_gaps = False
         self._oldest_read: datetime | None = None
         """When the first of the saved records was read, at the earliest."""
-        self.may_revive_keys = False
+        self._may_revive_keys = False
         """Whether a gap may be the tombstone of a record that was saved before."""
 
     async def save(self, saved: Sequence[RecordObject]) -> None:
@@ -88,6 +90,18 @@ class PartitionSaver:
             await MoveClient(self._source).retry(self._read)
             if self._position >= self._end:
                 await self._store(BATCHES)
+        index = self._partition.partition
+        if index in self._topic.outrun and not await has_deleted_keys(
+            self._source, self._topic, index, self._records()
+        ):
+            self._topic.outrun.remove(index)
+            await self._put_plan()
+
+    def _records(self) -> Iterator[tuple[int, Record]]:
+        """The saved records, each with its offset."""
+        for stored in record_objects(self._archive.names())[self._partition]:
+            for batch in prepare_batches(stored, load_batches(self._archive, stored), NO_LIMIT):
+                yield from zip(batch.offsets(), read_records(bytes(batch.data), errors="surrogateescape"), strict=True)
 
     def _may_lack_tombstones(self, read_at: datetime) -> bool:
         """Whether compaction has had the time to remove the tombstones of records that were read then."""
@@ -120,13 +134,16 @@ class PartitionSaver:
         if self._oldest_read is None:
             self._oldest_read = datetime.now(UTC) if chunk.batches else None
         elif chunk.has_gaps:
-            self.may_revive_keys |= self._may_lack_tombstones(self._oldest_read)
+            self._may_revive_keys |= self._may_lack_tombstones(self._oldest_read)
 
     async def _store(self, suffix: str) -> None:
         """Write an object for the offsets up to the position. The reader goes on meanwhile."""
         if self._has_gaps and self._topic.is_compacted:
             # Before the object, because an attempt that continues after it does not see its gaps.
             await self._extend()
+        if self._may_revive_keys and self._partition.partition not in self._topic.outrun:
+            self._topic.outrun.append(self._partition.partition)
+            await self._put_plan()
         self._has_gaps = False
         if self._start < self._position:
             name = RecordObject(*self._partition, range(self._start, self._position), suffix).name
@@ -139,8 +156,11 @@ class PartitionSaver:
         end = ends.complete("cannot read the offsets of {}")[self._partition]
         if end > self._end:
             self._topic.extend(self._partition.partition, end)
-            await asyncio.to_thread(self._archive.put, PLAN, self._plan.encode())
+            await self._put_plan()
             self._end = end
+
+    async def _put_plan(self) -> None:
+        await asyncio.to_thread(self._archive.put, PLAN, self._plan.encode())
 
     def _put(self, name: str, batches: bytes) -> None:
         # Also without batches, so that a file which has lost its content is not taken for offsets without records.
@@ -222,6 +242,11 @@ def inspect_topic(
         if position != end:
             raise BackupError(f"the backup is damaged: {topic.name}-{partition} ends at offset {position}, not {end}")
     contents.missing += [describe_open(TopicPartition(topic.name, row[0]), range(*row[1:])) for row in topic.hidden]
+    contents.missing += [
+        f"{topic.name}-{partition}: tombstones may have expired before they were saved, so a restore brings back keys"
+        " that the source has deleted: raise delete.retention.ms, and make a new backup"
+        for partition in topic.outrun
+    ]
     return contents
 
 

@@ -111,9 +111,8 @@ class Backup:
         """The unit of progress."""
         return sum(end - first for topic in self.plan.topics for first, end in topic.partitions)
 
-    def save_records(self, advance: Callable[[int], None]) -> list[str]:
-        """Save the records that no object has yet. Returns warnings."""
-        warnings: list[str] = []
+    def save_records(self, advance: Callable[[int], None]) -> None:
+        """Save the records that no object has yet."""
         saved = record_objects(self._archive.names())
         empty = self._archive.empty_names()
         for topic in self.plan.topics:
@@ -128,15 +127,9 @@ class Backup:
                 for partition in range(len(topic.partitions)):
                     saver = PartitionSaver(source, self._archive, self.plan, topic, partition, advance)
                     await saver.save(saved[TopicPartition(topic.name, partition)])
-                    if saver.may_revive_keys:
-                        warnings.append(
-                            f"reading {topic.name}-{partition} took longer than its delete.retention.ms, so a restore"
-                            " may bring back keys that were deleted meanwhile: raise that, and make a new backup"
-                        )
 
         if self._source is not None:
             asyncio.run(save(self._source))
-        return warnings
 
     def finish(self, advance: Callable[[int], None]) -> Checked:
         """Read everything as a restore does, and write the checksums that end the backup."""

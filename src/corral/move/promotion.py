@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.errors import ClientError
 from corral.move.checkpoints.bindings import read_conflicts
-from corral.move.checkpoints.topic import read_progress
+from corral.move.checkpoints.topic import read_progress, read_state
 from corral.move.client import CLIENT_ID, MoveClient, with_client
 from corral.move.copy.fetching import find_other
 from corral.move.copy.same_offsets import extend_to
 from corral.move.errors import MoveError
 from corral.move.inventory import change_settings, read_ends, read_topics
+from corral.move.state import describe_losses
 from corral.move.topic_settings import COPIED_BY
 
 if TYPE_CHECKING:
@@ -40,6 +41,8 @@ def promote_topics(
     copies = {name: topic for name, topic in there.items() if topic.all_settings.get(COPIED_BY)}
     if not force and (conflicts := read_conflicts(source, target, move, copies)):
         raise MoveError("; ".join(conflicts.values()))
+    if not force and (losses := describe_losses(with_client(target, read_state).entries, move, copies)):
+        raise MoveError("; ".join(losses))
     # From the progress, because a forced promotion cannot ask the source.
     ends = {each: copied.copied_until for each, copied in read_progress(target, move).items() if each.topic in copies}
     try:

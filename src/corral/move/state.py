@@ -20,7 +20,7 @@ from corral.move.errors import MoveError
 from corral.move.inventory import PROGRESS_TOPIC, is_glob
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Iterable, Sequence
+    from collections.abc import Collection, Iterable, Sequence
 
 Entries: TypeAlias = Mapping[tuple[str, ...], Any]
 """The newest value of each key. Most keys begin with the kind of the record and the name of the move."""
@@ -30,9 +30,11 @@ FORMAT_KEY: Final = ("format",)
 VERSION: Final = 1
 """Covers the keys and values of checkpoints, and how partitions map to slots. Without the record it is 1."""
 
+ACCEPTED: Final = "accepted"
 BINDING: Final = "identity"
 COMPACTED: Final = "compacted"
 LOSS: Final = "loss"
+LOST_TOPIC: Final = "lost-topic"
 PATTERN: Final = "pattern"
 PRODUCER: Final = "producer"
 SETTINGS: Final = "settings"
@@ -107,12 +109,14 @@ def patterns_in(state: Entries, move: str) -> set[str]:
     return stored | {pattern for worker in reports_in(state, move) for pattern in worker.patterns}
 
 
+def _matching(topics: Iterable[str], patterns: Collection[str]) -> list[str]:
+    globs = list(filter(is_glob, patterns))
+    return [topic for topic in topics if topic in patterns or any(fnmatchcase(topic, glob) for glob in globs)]
+
+
 def topics_of_move(state: Entries, move: str, topics: Sequence[str]) -> list[str]:
     """Those of the source's topics that a move was given. All of them, if it was given none of them."""
-    patterns = patterns_in(state, move)
-    globs = list(filter(is_glob, patterns))
-    given = [topic for topic in topics if topic in patterns or any(fnmatchcase(topic, glob) for glob in globs)]
-    return given or list(topics)
+    return _matching(topics, patterns_in(state, move)) or list(topics)
 
 
 class Loss(NamedTuple):
@@ -120,18 +124,44 @@ class Loss(NamedTuple):
 
     partition: TopicPartition
     offsets: range
+    kind: str = LOSS
+    """LOST_TOPIC if the whole topic is gone."""
+
+    def key(self, kind: str, move: str) -> tuple[str, ...]:
+        """Of a state record about it. The value is the offset after the lost ones."""
+        return kind, move, self.partition.topic, str(self.partition.partition), str(self.offsets.start)
 
     def __str__(self) -> str:
+        what = "the topic with offsets" if self.kind == LOST_TOPIC else "offsets"
         span = f"{self.offsets[0]} to {self.offsets[-1]}"
-        return f"{self.partition}: the source deleted offsets {span} before they were copied"
+        return f"{self.partition}: the source deleted {what} {span} before they were copied"
 
 
-def losses_in(state: Entries, move: str) -> list[Loss]:
-    """The losses of all runs of a move."""
-    return [
-        Loss(TopicPartition(topic, int(partition)), range(int(start), stop))
-        for (topic, partition, start), stop in state_of(state, LOSS, move).items()
+def losses_in(state: Entries, move: str, patterns: Collection[str], *, accepted: bool = False) -> list[Loss]:
+    """What all runs of a move have lost of these topics: the losses that the user has accepted, or the others."""
+    losses = [
+        Loss(TopicPartition(topic, int(partition)), range(int(start), stop), kind)
+        for kind in (LOSS, LOST_TOPIC)
+        for (topic, partition, start), stop in state_of(state, kind, move).items()
     ]
+    topics = set(_matching({loss.partition.topic for loss in losses}, patterns))
+    return [
+        loss
+        for loss in losses
+        if loss.partition.topic in topics and (state.get(loss.key(ACCEPTED, move)) == loss.offsets.stop) == accepted
+    ]
+
+
+def describe_losses(state: Entries, move: str, patterns: Collection[str]) -> list[str]:
+    """Errors for the losses that the user has not accepted, and the next step."""
+    errors = [str(loss) for loss in losses_in(state, move, patterns)]
+    step = f"to go on without these records, repeat `corral move run` with --name {move} --accept-losses"
+    return [*errors, step] if errors else []
+
+
+def describe_accepted(state: Entries, move: str, patterns: Collection[str]) -> list[str]:
+    """Warnings for the losses that the user has accepted."""
+    return [f"{loss} (accepted)" for loss in losses_in(state, move, patterns, accepted=True)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,9 +215,9 @@ def all_suspended_rules(state: Entries) -> dict[str, dict[str, str | None]]:
     return suspended
 
 
-def history(state: Entries, move: str, topics: Container[str]) -> list[str]:
-    """Warnings about what earlier runs have lost or left unfinished."""
-    warnings = [str(loss) for loss in losses_in(state, move) if loss.partition.topic in topics]
+def history(state: Entries, move: str, topics: Collection[str]) -> list[str]:
+    """Warnings about accepted losses, and about what earlier runs have left unfinished."""
+    warnings = describe_accepted(state, move, topics)
     if not reports_in(state, move):
         warnings += [
             f"{topic} lacks its rules at the target ({', '.join(rules)}) because a run was killed: run it again"

@@ -16,7 +16,7 @@ from corral.move.copy.loop_prevention import LoopPrevention
 from corral.move.copy.reading import ReadOptions, reading
 from corral.move.errors import MoveError
 from corral.move.inventory import describe_open, read_ends, read_topics
-from corral.move.state import history, reports_in, topics_of_move
+from corral.move.state import Loss, describe_losses, history, reports_in, topics_of_move
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -52,15 +52,19 @@ class Status:
         self._source = source
         self._target = target
         self._name = name
+        self._patterns = patterns or ["*"]
         self._state = with_client(target, read_state).entries
         self.workers = reports_in(self._state, name)
-        self.topics = read_topics(source, patterns or ["*"])
+        self.topics = read_topics(source, self._patterns)
         if patterns is None:
             self.topics = {topic: self.topics[topic] for topic in topics_of_move(self._state, name, list(self.topics))}
 
     def history(self) -> list[str]:
         """Warnings about what earlier runs have lost or left unfinished."""
-        return history(self._state, self._name, self.topics)
+        return [
+            *history(self._state, self._name, self.topics),
+            *describe_losses(self._state, self._name, self._patterns),
+        ]
 
     def measure(self) -> tuple[dict[str, TopicStatus], list[str]]:
         """The progress of each topic, and what holds it up."""
@@ -76,6 +80,9 @@ class Status:
             known = None if partition.topic in conflicts else maps.get(partition)
             if known is not None and known.copied_until > high_watermarks[partition][1]:
                 problems.add(describe_conflict(partition.topic, f"the source has truncated {partition}"))
+            if known is not None and known.copied_until < first:
+                # No run has found this yet, and the lag does not count it.
+                problems.add(str(Loss(partition, range(known.copied_until, first))))
             row.copied += 0 if known is None else len(known)
             behind[partition] = range(max(first, 0 if known is None else known.copied_until), end)
             if hidden := range(end, high_watermarks[partition][1]):

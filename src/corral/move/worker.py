@@ -12,7 +12,7 @@ from corral.kafka.client.client import TIMEOUT_S
 from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.move.checkpoints.bindings import bind, find_conflicts
-from corral.move.checkpoints.reports import write_patterns, write_report
+from corral.move.checkpoints.reports import accept_losses, withdraw_losses, write_losses, write_patterns, write_report
 from corral.move.checkpoints.topic import (
     SLOTS,
     create_progress_topic,
@@ -34,7 +34,16 @@ from corral.move.inventory import OPEN_WAIT_S, describe_absent, describe_open, r
 from corral.move.opposite import fetch_copied_ends
 from corral.move.plan import make_plan, prepare_target
 from corral.move.sharing import Alone, Shared, worker_name
-from corral.move.state import REPORT_S, Report, losses_in, suspended_rules
+from corral.move.state import (
+    LOST_TOPIC,
+    REPORT_S,
+    Loss,
+    Report,
+    describe_accepted,
+    describe_losses,
+    losses_in,
+    suspended_rules,
+)
 from corral.recipes import OwnershipLostError
 
 if TYPE_CHECKING:
@@ -46,6 +55,7 @@ if TYPE_CHECKING:
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.plan import Plan
     from corral.move.sharing import Sharing
+    from corral.move.state import Entries
 
 _AGAIN_S: Final = 1.0
 _RETRY_LOOKS: Final = 6
@@ -71,6 +81,7 @@ class Worker:
         refresh_s: float = 10.0,
         keeps_offsets: bool = False,
         wait_s: float = OPEN_WAIT_S,
+        accepts_losses: bool = False,
     ) -> None:
         """Prepare it.
 
@@ -86,6 +97,7 @@ class Worker:
             refresh_s: how often to look for new topics and changed settings.
             keeps_offsets: create topics whose records keep their offsets. A move goes on as it began.
             wait_s: with ``once``, how long to wait for open transactions at the source.
+            accepts_losses: what earlier runs have lost of these topics is no error any more.
         """
         self.counts = Counts()
         self._source = source
@@ -97,6 +109,7 @@ class Worker:
         self._refresh_s = refresh_s
         self._keeps_offsets = keeps_offsets
         self._wait_s = wait_s
+        self._accepts_losses = accepts_losses
         self._identities: dict[str, Identity] = {}
         self._max_bytes: dict[str, int] = {}
         self._time_rules = TimeRules(target, name)
@@ -108,6 +121,8 @@ class Worker:
         """Why a partition is not complete."""
         self._unread: list[str] = []
         """Messages about offsets that this run cannot read."""
+        self._lost: list[str] = []
+        """Messages about what this run, an earlier one or another worker has lost."""
         self._is_complete = False
         self._copied_ends: dict[TopicPartition, int] = {}
         """Records of the source that begin here are not copies from the target."""
@@ -128,14 +143,14 @@ class Worker:
         """About how many records this worker has yet to copy. None: it does not know yet."""
         copying = [each for copier in self._copiers.values() for each in copier.starts.keys() - copier.failed.keys()]
         known = self.counts.left
-        return sum(known[each] for each in copying) if copying and all(each in known for each in copying) else None
+        return sum(len(known[each]) for each in copying) if copying and known.keys() >= {*copying} else None
 
     def missing(self) -> list[str]:
         """After :meth:`run`: a message for everything that it should have copied and has not."""
-        messages = [*self._obstacles.values(), *self._failures.values(), *map(str, self.counts.losses.values())]
+        messages = [*self._obstacles.values(), *self._failures.values()]
         if self._once and not self._is_complete:
             messages.append("the run was stopped before its end: run it again")
-        return [*messages, *self._unread]
+        return [*messages, *self._unread, *self._lost]
 
     def stop(self) -> None:
         """End after the open transactions."""
@@ -156,6 +171,7 @@ class Worker:
                 )
             await asyncio.to_thread(create_progress_topic, self._target)
             await target.retry(lambda: record_format(target))
+            await target.retry(lambda: self._review_losses(target))
             self._copied_ends = await fetch_copied_ends(source, target)
             loop_prevention = LoopPrevention(source, target, target_id)
             context = CopyContext(
@@ -173,6 +189,18 @@ class Worker:
                 await self._work(context, source, target)
             if shared is None or not await shared.has_workers():
                 await target.retry(lambda: self._time_rules.restore(target))
+            state, _ = await target.retry(lambda: read_state(target))
+            self._lost = describe_losses(state, self._name, self._patterns)
+
+    async def _review_losses(self, target: MoveClient) -> None:
+        """Name the losses of earlier runs. Only those can be accepted: the user has not seen any others."""
+        if self._accepts_losses:
+            state, _ = await read_state(target)
+            await accept_losses(target, self._name, losses_in(state, self._name, self._patterns))
+        state, _ = await read_state(target)
+        for describe in (describe_accepted, describe_losses):
+            for message in describe(state, self._name, self._patterns):
+                log.warning("%s", message)
 
     async def _work(self, context: CopyContext, source: MoveClient, target: MoveClient) -> None:
         serving = [asyncio.create_task(self._serve(slot, context)) for slot in range(SLOTS)]
@@ -283,7 +311,7 @@ class Worker:
         if others and not is_begun:
             raise MoveError(f"{', '.join(sorted(others))}: topics that exist at the target cannot keep offsets")
         if is_first:
-            for warning in (*plan.warnings, *losses_in(state, self._name)):
+            for warning in plan.warnings:
                 log.warning("%s", warning)
             if plan.obstacles:
                 raise MoveError("; ".join(plan.obstacles.values()))
@@ -303,6 +331,7 @@ class Worker:
         try:
             if is_first:
                 await write_patterns(target, self._name, self._patterns)
+            await self._record_lost_topics(target, state, plan)
             await self._update_target(source, target, plan)
         except BaseException:
             # Copying must end for these topics even if the rest has to wait for the next look.
@@ -315,6 +344,18 @@ class Worker:
             self._unread = [f"{describe_open(*each)}: run it again when that has ended" for each in hidden.items()]
             self._unread += describe_absent(self._source, self._patterns, plan.topics)
         self._assign_slots(plan)
+
+    async def _record_lost_topics(self, target: MoveClient, state: Entries, plan: Plan) -> None:
+        """A topic may only seem deleted, as while a broker starts. If the same one is back, nothing is lost."""
+        gone = {partition: left for partition, left in self.counts.left.items() if partition not in plan.ends}
+        losses = [Loss(partition, left, LOST_TOPIC) for partition, left in gone.items() if left]
+        await write_losses(target, self._name, losses)
+        for partition in gone:
+            del self.counts.left[partition]
+        for loss in losses:
+            log.error("%s", loss)
+        back = losses_in(state, self._name, plan.topics.keys() - self._conflicts.keys())
+        await withdraw_losses(target, self._name, [loss for loss in back if loss.kind == LOST_TOPIC])
 
     async def _update_target(self, source: MoveClient, target: MoveClient, plan: Plan) -> None:
         if not self._keeps_offsets:
@@ -350,10 +391,6 @@ class Worker:
                 # The first offset moves on with retention, which changes nothing for a copier.
                 start = max(first, self._copied_ends.get(partition, 0))
                 partitions[slot][partition] = self._partitions[slot].get(partition, start)
-        for partition, left in list(self.counts.left.items()):
-            if partition not in plan.ends and self.counts.left.pop(partition) > 0:
-                self._unread.append(f"{partition} was deleted at the source with {left} offsets left to copy")
-                log.error("%s", self._unread[-1])
         self._failures = {each: reason for each, reason in self._failures.items() if each in partitions[slot_of(*each)]}
         if partitions != self._partitions:
             log.info("partitions to copy: %d", sum(map(len, partitions.values())))

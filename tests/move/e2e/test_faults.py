@@ -22,6 +22,7 @@ from corral.kafka.protocol import partitions
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.records.batch import Record, build_batch
 from corral.move import client, group_offsets, status
+from corral.move import plan as move_plan
 from corral.move.checkpoints.topic import slot_of, write_state
 from corral.move.client import with_client
 from corral.move.copy import fetching, reading, same_offsets
@@ -29,7 +30,7 @@ from corral.move.copy.time_rules import TimeRules
 from corral.move.copy.writing import Writer
 from corral.move.errors import PartitionError
 from corral.move.group_offsets import Group, commit
-from corral.move.inventory import change_settings
+from corral.move.inventory import change_settings, read_topics
 from corral.move.verify import consuming
 from corral.move.worker import Worker
 from corral.testing import Broker
@@ -293,9 +294,40 @@ def test_kept_offsets_with_deleted_records(brokers):
     move(brokers, "kept", "run", "--once", "--keep-offsets")
     write(source, "kept", range(10, 20))
     delete_records(source, ("kept", 0), 15)
-    assert "the source deleted offsets 10 to 14" in move(brokers, "kept", "run", "--once", status=1)
+    loss = "kept-0: the source deleted offsets 10 to 14 before they were copied"
+    assert loss in move(brokers, "kept", "status")
+    # The option does not accept what nobody has seen yet.
+    assert loss in move(brokers, "kept", "run", "--once", "--accept-losses", status=1)
     assert [record.offset for record in target.records("kept")] == [*range(4, 10), *range(15, 20)]
-    assert "the source deleted offsets 10 to 14" in move(brokers, "kept", "status")
+    assert loss in move(brokers, "kept", "status")
+    for arguments in (["run", "--once"], ["verify"], ["promote"]):
+        output = move(brokers, "kept", *arguments, status=1)
+        assert loss in output
+        assert "--name kept --accept-losses" in output
+    ends = ["--from", source.address, "--to", target.address]
+    assert loss in command("move", "verify", *ends, "--topic", "kept", status=1)
+    source.create_topic("beside-kept")
+    command("move", "run", "--once", "--keep-offsets", *ends, "--name", "kept", "--topic", "beside-kept")
+    move(brokers, "kept", "run", "--once", "--accept-losses")
+    assert f"Warning: {loss} (accepted)" in move(brokers, "kept", "verify")
+
+
+def test_a_topic_that_is_gone_with_records_left_to_copy_stays_a_loss(brokers, monkeypatch):
+    source, target = brokers
+    source.create_topic("gone")
+    source.create_topic("gone-not")
+    write(source, "gone", range(5))
+    move(brokers, "gone", "run", "--once")
+    with monkeypatch.context() as patch:
+        # As when a broker that has just started does not show the topic.
+        patch.setattr(move_plan, "read_topics", lambda cluster, _: read_topics(cluster, ["gone-not"]))
+        worker = Worker(endpoint(source), endpoint(target), "gone", ["gone*"], once=True)
+        worker.counts.left[partitions.TopicPartition("gone", 0)] = range(5, 8)
+        asyncio.run(worker.run())
+    loss = "gone-0: the source deleted the topic with offsets 5 to 7"
+    assert loss in worker.missing()[0]
+    assert loss in move(brokers, "gone", "verify", status=1)
+    move(brokers, "gone", "run", "--once")
 
 
 def test_a_streams_group_moves_with_its_settings_once_it_is_empty(brokers):

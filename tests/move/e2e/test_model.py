@@ -149,7 +149,8 @@ def check_move(cluster, target):
     cluster.end(commits=rng.random() < 0.5)
     assert f"{name}-plain-0: DIFFERENT" in command("move", "verify", *ends, status=1)
 
-    run(0)
+    assert "--accept-losses" in run(1), "a forgotten loss"
+    command("move", "run", "--once", "--accept-losses", *ends)
     assert "DIFFERENT" not in command("move", "verify", *ends)
     cluster.check_copy(target, cluster.logs)
     cluster.create_groups(first)

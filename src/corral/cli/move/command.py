@@ -168,6 +168,11 @@ def in_time(seconds: float) -> str:
     help="Let records keep their offsets. The target must be Corral's, and lets others write after `promote` only.",
 )
 @click.option(
+    "--accept-losses",
+    is_flag=True,
+    help="Go on without the records that earlier runs have named as deleted before they were copied.",
+)
+@click.option(
     "--zookeeper",
     metavar="HOST:PORT,…",
     help="Share the work with all runs of this move that use the same coordination service.",
@@ -187,6 +192,7 @@ def run(
     limit: float | None,
     refresh: float,
     keep_offsets: bool,
+    accept_losses: bool,
     zookeeper: str | None,
     client_configuration: Path | None,
     wait: float,
@@ -194,7 +200,7 @@ def run(
 ) -> None:
     """Copy records, and follow until SIGTERM or SIGINT. It continues where an earlier run was stopped or killed.
 
-    The exit status is 1 if records are missing that it should have copied.
+    The exit status is 1 if records are missing that it or an earlier run should have copied.
     """
     if client_configuration is not None and zookeeper is None:
         raise click.UsageError("--client-configuration needs --zookeeper")
@@ -210,6 +216,7 @@ def run(
         refresh_s=refresh,
         keeps_offsets=keep_offsets,
         wait_s=wait,
+        accepts_losses=accept_losses,
     )
     with copying_bar() as show:
         log_to_stderr(log_level)

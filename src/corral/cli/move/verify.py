@@ -24,9 +24,10 @@ def verify(
 ) -> None:
     """Read both clusters as a consumer does, and check that the target has every record of the source.
 
-    The exit status is 1 if it lacks any, also if they are only not copied yet.
+    The exit status is 1 if it lacks any, also if they are only not copied yet, or if `run` has found a loss that
+    is not accepted.
     """
-    topics, warnings, outrun = read_scope(source, target, name, None if patterns is ALL_TOPICS else patterns)
+    topics, warnings, losses, outrun = read_scope(source, target, name, None if patterns is ALL_TOPICS else patterns)
     if not topics:
         raise MoveError(f"no topic of {source.bootstrap_servers} matches")
     different = 0
@@ -35,4 +36,4 @@ def verify(
         report(verdict.warnings)
         different += not verdict.is_same
     errors = [f"partitions that are not the same: {different}"] if different else []
-    report(warnings, [*describe_absent(source, patterns, topics), *errors])
+    report(warnings, [*describe_absent(source, patterns, topics), *errors, *losses])

@@ -6,7 +6,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from corral.move.checkpoints.topic import write_state
-from corral.move.state import COMPACTED, LOSS, PATTERN, WORKER
+from corral.move.state import ACCEPTED, COMPACTED, PATTERN, WORKER
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -31,9 +31,17 @@ async def write_patterns(target: MoveClient, move: str, patterns: Iterable[str])
 
 async def write_losses(target: MoveClient, move: str, losses: Iterable[Loss]) -> None:
     """Store losses, before a checkpoint passes over them."""
-    await write_state(
-        target, {(LOSS, move, topic, str(index), str(span.start)): span.stop for (topic, index), span in losses}
-    )
+    await write_state(target, {loss.key(loss.kind, move): loss.offsets.stop for loss in losses})
+
+
+async def withdraw_losses(target: MoveClient, move: str, losses: Iterable[Loss]) -> None:
+    """Store that these records are not lost after all."""
+    await write_state(target, {loss.key(loss.kind, move): None for loss in losses})
+
+
+async def accept_losses(target: MoveClient, move: str, losses: Iterable[Loss]) -> None:
+    """Store that the user goes on without these records."""
+    await write_state(target, {loss.key(ACCEPTED, move): loss.offsets.stop for loss in losses})
 
 
 async def write_outrun(target: MoveClient, move: str, copies: Mapping[TopicPartition, Spans]) -> None:

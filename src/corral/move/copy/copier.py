@@ -78,10 +78,8 @@ class Counts:
 
     records: defaultdict[str, int] = field(default_factory=lambda: defaultdict(int))
     bytes: defaultdict[str, int] = field(default_factory=lambda: defaultdict(int))
-    left: dict[TopicPartition, int] = field(default_factory=dict)
-    """How many offsets of each partition are not at the target yet."""
-    losses: dict[tuple[TopicPartition, int], Loss] = field(default_factory=dict)
-    """By partition and first offset, because a failed transaction finds a loss again."""
+    left: dict[TopicPartition, range] = field(default_factory=dict)
+    """The offsets of each partition that are not at the target yet."""
 
 
 class Copier:
@@ -228,7 +226,6 @@ class Copier:
             self._outrun |= outrun
         for loss in losses:
             log.error("%s", loss)
-            self._counts.losses[loss.partition, loss.offsets.start] = loss
 
     async def _write_all(self, writer: Writer, reader: Reader, checkpoints: CheckpointWriter) -> None:
         forget_at_s = 0.0
@@ -285,7 +282,7 @@ class Copier:
         await writer.commit()
         self._positions |= positions
         self._checkpointed |= positions.keys()
-        self._counts.left |= {partition: ends[partition] - position for partition, position in positions.items()}
+        self._counts.left |= {each: range(position, ends[each]) for each, position in positions.items()}
         for topic, added in sizes.items():
             self._counts.bytes[topic] += added
         for partition, ranges in copied.items():

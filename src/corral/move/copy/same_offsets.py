@@ -81,7 +81,7 @@ class SameOffsetsCopier(Copier):
             self._positions[chunk.partition] = chunk.position
             self._checkpointed.add(chunk.partition)
             self._copies[chunk.partition] = Spans().adding([(0, chunk.position)])
-            self._counts.left[chunk.partition] = chunk.end - chunk.position
+            self._counts.left[chunk.partition] = range(chunk.position, chunk.end)
 
     async def _write_one(self, client: MoveClient, chunk: Chunk) -> None:
         for batch in chunk.batches:

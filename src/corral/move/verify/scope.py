@@ -8,9 +8,11 @@ from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.errors import MoveError
 from corral.move.inventory import PROGRESS_TOPIC, describe_absent, describe_unseen, read_cluster, read_topics
 from corral.move.state import (
+    PATTERN,
     PRODUCER,
     STATE_PARTITION,
     decode_state,
+    describe_losses,
     history,
     outrun_copies,
     patterns_in,
@@ -29,6 +31,8 @@ if TYPE_CHECKING:
 class Scope(NamedTuple):
     topics: dict[str, Topic]
     warnings: list[str]
+    losses: list[str]
+    """Errors for records that neither cluster has any more, so that no comparison finds them."""
     outrun: dict[TopicPartition, Spans]
     """Where a key that only the target has is a fault; see :func:`outrun_copies`."""
 
@@ -52,7 +56,10 @@ def read_scope(source: ClientProperties, target: ClientProperties, move: str, pa
         if others := sorted(topics.keys() - given.keys()):
             warnings.append(f"not part of this move, and not compared: {', '.join(others)}")
         topics = given
-    return Scope(topics, [*history(state, move, topics), *warnings], outrun_copies(state, move))
+    # A comparison needs no name, so it is easily left out. That must not hide a loss.
+    moves = [move] if patterns_in(state, move) else sorted({key[1] for key in state if key[0] == PATTERN})
+    losses = [error for each in moves for error in describe_losses(state, each, patterns or ["*"])]
+    return Scope(topics, [*history(state, move, topics), *warnings], losses, outrun_copies(state, move))
 
 
 def is_bidirectional(source: ClientProperties, target: ClientProperties) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from corral.kafka.protocol.partitions import LATEST
@@ -16,6 +17,7 @@ from corral.move.group_offsets import commit, describe_unseen_groups, read_group
 from corral.move.groups import NotCopiedError, resume
 from corral.move.inventory import read_ends, read_topics
 from corral.move.opposite import read_opposite
+from corral.move.streams import read_internal_topics
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -85,7 +87,9 @@ class Cutover:
         read = {topic for topic, _ in group.offsets}
         if conflicts := read_conflicts(self._source, self._target, self._name, read):
             raise MoveError("; ".join(conflicts.values()))
-        left_ends = read_ends(self.leaving, [topics[topic] for topic in read])
+        internal = read_internal_topics(self.leaving, group)
+        group = replace(group, others=group.others | (internal - topics.keys()))
+        left_ends = read_ends(self.leaving, [topics[topic] for topic in read | (internal & topics.keys())])
         forth = read_progress(self._target, self._name, settled=True)
         self._check_logs({partition: forth[partition] for partition in group.offsets if partition in forth})
         back = read_opposite(self._source, self._target)
@@ -94,6 +98,10 @@ class Cutover:
             forth, back = back, forth
             if not force:
                 self._check_left_behind(group, left_ends, forth, back)
+        if not (self._is_back and force):
+            self._check_state(
+                name, {each: span for each, span in left_ends.items() if each.topic in internal}, forth, back
+            )
         steps = []
         for partition, offset in sorted(group.offsets.items()):
             if partition not in ends:
@@ -168,6 +176,30 @@ class Cutover:
                         f" Copy them back first: corral move run --from {self.leaving.bootstrap_servers}"
                         f" --to {self.entering.bootstrap_servers};"
                         " or leave them behind with --force"
+                    )
+
+    def _check_state(
+        self,
+        group: str,
+        ends: Mapping[TopicPartition, tuple[int, int]],
+        forth: Mapping[TopicPartition, OffsetMap],
+        back: Mapping[TopicPartition, OffsetMap],
+    ) -> None:
+        """Raise NotYetError unless the internal topics of a streams application are copied to their ends.
+
+        It has no offsets in its changelogs, and would go on with an older state or none, without any error.
+        """
+        for partition, (first, end) in sorted(ends.items()):
+            known = back.get(partition, OffsetMap())
+            copied = max(first, forth.get(partition, OffsetMap()).copied_until)
+            for start, stop in (*known.gaps, (known.target_end, end)):
+                if (
+                    find_other(self.leaving, partition, max(start, copied), min(stop, end), known.has_target)
+                    is not None
+                ):
+                    raise NotYetError(
+                        f"{partition} has state of {group} that {self.entering.bootstrap_servers} lacks:"
+                        " let `run` copy it, or leave the topic out with --topic"
                     )
 
     def commit(self, group: Group, steps: Sequence[Step]) -> None:

@@ -17,6 +17,7 @@ from corral.move.copy.reading import ReadOptions, reading
 from corral.move.errors import MoveError
 from corral.move.inventory import describe_open, read_ends, read_topics
 from corral.move.state import Loss, describe_losses, history, reports_in, topics_of_move
+from corral.move.streams import without_purged
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -82,7 +83,8 @@ class Status:
                 problems.add(describe_conflict(partition.topic, f"the source has truncated {partition}"))
             if known is not None and known.copied_until < first:
                 # No run has found this yet, and the lag does not count it.
-                problems.add(str(Loss(partition, range(known.copied_until, first))))
+                loss = Loss(partition, range(known.copied_until, first))
+                problems.update(map(str, without_purged(self._source, [loss])))
             row.copied += 0 if known is None else len(known)
             behind[partition] = range(max(first, 0 if known is None else known.copied_until), end)
             if hidden := range(end, high_watermarks[partition][1]):

@@ -349,6 +349,35 @@ def test_a_streams_group_moves_with_its_settings_once_it_is_empty(brokers):
     wait_until(lambda: settings_of(target, "app", ConfigResource.Type.GROUP)["streams.num.standby.replicas"] == "1")
 
 
+def test_a_streams_application_moves_with_its_state_and_without_what_it_has_purged(brokers):
+    source = brokers[0]
+    repartition, changelog = "words-by-key-repartition", "words-counts-changelog"
+    for topic in (repartition, changelog, "words-v2-counts-changelog"):
+        source.create_topic(topic)
+    move(brokers, "words", "run", "--once")
+    write(source, repartition, range(10))
+    for name in ("words", "words-v2"):
+        commit(
+            endpoint(source),
+            Group(name, "classic", {}, {partitions.TopicPartition(repartition, 0): "AgAAAAAAAAAA"}),
+            {partitions.TopicPartition(repartition, 0): 6},
+        )
+    delete_records(source, (repartition, 0), 6)
+    assert "deleted" not in move(brokers, "words", "status")
+    assert "4 records copied" in move(brokers, "words", "run", "--once")
+    write(source, changelog, range(3))
+    assert f"{changelog}-0 has state of words" in move(brokers, "words", "cutover", "words", status=1)
+    ends = ["--from", source.address, "--to", brokers[1].address, "--name", "words", "--topic", repartition]
+    assert f"also reads {changelog}, left out" in command("move", "cutover", "words", "--dry-run", *ends)
+    move(brokers, "words", "run", "--once")
+    write(source, "words-v2-counts-changelog", range(3))
+    assert "from 6 to 0" in move(brokers, "words", "cutover", "words")
+    # Records that the application has not processed are lost like any others.
+    write(source, repartition, range(10, 12))
+    delete_records(source, (repartition, 0), 12)
+    assert "deleted offsets 10 to 11" in move(brokers, "words", "run", "--once", status=1)
+
+
 def test_settings_that_a_broker_lists_only_if_they_are_set_travel(brokers):
     key = "errors.deadletterqueue.group.enable"
     brokers[0].create_topic("unlisted")

@@ -27,6 +27,7 @@ from corral.move.copy.writing import TimeRuleError, Writer
 from corral.move.errors import MoveError, PartitionError
 from corral.move.inventory import PROGRESS_TOPIC
 from corral.move.state import Loss, Spans
+from corral.move.streams import without_purged
 from corral.system.backoff import Backoff
 
 if TYPE_CHECKING:
@@ -217,6 +218,8 @@ class Copier:
 
     async def _record_losses(self, chunks: list[Chunk]) -> None:
         losses = [Loss(chunk.partition, chunk.deleted) for chunk in chunks if chunk.deleted]
+        if losses:
+            losses = await asyncio.to_thread(without_purged, self._context.source, losses)
         gapped = (chunk.partition for chunk in chunks if chunk.has_gaps)
         outrun = {each: span for each in gapped if (span := self._copies.get(each)) and span != self._outrun.get(each)}
         if losses or outrun:

@@ -11,6 +11,7 @@ from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.client import with_client
 from corral.move.group_offsets import describe_unseen_groups
 from corral.move.inventory import describe_unseen
+from corral.move.streams import REPARTITION
 from corral.ops.backup.archive import COMPLETE, DELETED, PLAN, ZNODES, BackupError, RecordingArchive, record_objects
 from corral.ops.backup.plan import Plan, make_plan
 from corral.ops.backup.records import PartitionSaver, inspect_topic
@@ -123,7 +124,8 @@ class Backup:
                     self._archive.delete(objects.pop().name)
 
         async def save(source: ClientProperties) -> None:
-            for topic in self.plan.topics:
+            # A streams application deletes these records within seconds.
+            for topic in sorted(self.plan.topics, key=lambda topic: not topic.name.endswith(REPARTITION)):
                 for partition in range(len(topic.partitions)):
                     saver = PartitionSaver(source, self._archive, self.plan, topic, partition, advance)
                     await saver.save(saved[TopicPartition(topic.name, partition)])

@@ -199,7 +199,8 @@ class Cutover:
                 ):
                     raise NotYetError(
                         f"{partition} has state of {group} that {self.entering.bootstrap_servers} lacks:"
-                        " let `run` copy it, or leave the topic out with --topic"
+                        f" copy it with `corral move run --from {self.leaving.bootstrap_servers} --to"
+                        f" {self.entering.bootstrap_servers}`, or leave the topic out with --topic"
                     )
 
     def commit(self, group: Group, steps: Sequence[Step]) -> None:

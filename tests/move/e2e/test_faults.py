@@ -306,8 +306,8 @@ def test_kept_offsets_with_deleted_records(brokers):
         assert "--name kept --accept-losses" in output
     ends = ["--from", source.address, "--to", target.address]
     assert loss in command("move", "verify", *ends, "--topic", "kept", status=1)
-    source.create_topic("beside-kept")
-    command("move", "run", "--once", "--keep-offsets", *ends, "--name", "kept", "--topic", "beside-kept")
+    source.create_topic("also-kept")
+    command("move", "run", "--once", "--keep-offsets", *ends, "--name", "kept", "--topic", "also-kept")
     move(brokers, "kept", "run", "--once", "--accept-losses")
     assert f"Warning: {loss} (accepted)" in move(brokers, "kept", "verify")
 

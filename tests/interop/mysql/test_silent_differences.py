@@ -296,6 +296,25 @@ def test_a_table_without_a_key_is_read_as_it_was_at_its_position(mariadb, engine
         assert list(batches) == [[(1,)]]
 
 
+def test_a_cascade_needs_no_key_that_a_later_rename_brings(mysql, mariadb):
+    tables = [f"CREATE TABLE {table} (id INT PRIMARY KEY)" for table in ("parent", "child")]
+    mysql.run("CREATE DATABASE online", "USE online", *tables, "INSERT INTO parent VALUES (1), (2)")
+    with Task(mysql, mariadb, "online", include=("online",)) as task:
+        task.catch_up()
+    mysql.run(
+        "USE online",
+        "CREATE TABLE _child_new (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE)",
+        "INSERT INTO _child_new VALUES (1), (2)",
+        "SET timestamp = UNIX_TIMESTAMP() + 2",
+        "DELETE FROM parent WHERE id = 1",
+        "SET timestamp = DEFAULT",
+        "RENAME TABLE child TO _child_old, _child_new TO child",
+    )
+    with task:
+        task.catch_up()
+    assert mariadb.run("SELECT id FROM online.child") == ((2,),)
+
+
 def test_times_in_the_format_of_mariadb_5_are_refused(mariadb, mysql):
     mariadb.run("CREATE DATABASE aged", "CREATE TABLE aged.t (id INT PRIMARY KEY)")
     with Task(mariadb, mysql, "aged", include=("aged",)) as task:

@@ -104,10 +104,13 @@ class ForeignKeys:
         """Whether a key has an action that it lacks on the server of :meth:`add_missing`."""
         return self.actions(key) != self._other_actions.get(key, dict)()
 
-    def other_lacks_key_of(self, child: TableName) -> bool:
-        """Whether fewer keys change a table on the server of :meth:`add_missing`. Their names may differ there."""
+    def other_lacks_key_of(self, child: TableName, counts: Callable[[TableName], bool]) -> bool:
+        """Whether fewer keys change a table on the server of :meth:`add_missing`. Their names may differ there.
+
+        ``counts`` tells which parents matter, and must be the same in each call.
+        """
         if child not in self._lacking:
-            keys = [key for key in self.keys if key.child == child]
+            keys = [key for key in self.keys if key.child == child and counts(key.parent)]
             ours = sum(_changes_rows(self.actions(key)) for key in keys if key in self._own)
             self._lacking[child] = ours > sum(_changes_rows(self._other_actions.get(key, dict)()) for key in keys)
         return self._lacking[child]

@@ -8,7 +8,7 @@ without checks, and a child that misses a cascade is copied again.
 from __future__ import annotations
 
 import math
-from functools import cache
+from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from corral.mysql.binlog.events import Change
@@ -19,7 +19,7 @@ from corral.mysql.source.cascades import unlogged_effects
 
 if TYPE_CHECKING:
     from corral.mysql.binlog.events import Rows
-    from corral.mysql.schema.foreign_keys import ForeignKeys
+    from corral.mysql.schema.foreign_keys import ForeignKey, ForeignKeys
     from corral.mysql.schema.selection import Selection, TableName
     from corral.mysql.sinks.database.copied_tables import CopiedTables
     from corral.mysql.sinks.database.target import Target
@@ -110,10 +110,11 @@ class Cascades:
 
     def _without_key(self, effects: dict[TableName, set[TableName]]) -> list[TableName]:
         """The complete tables whose copies a person has created without a key, or has taken one from."""
+        keys = partial(self._source.foreign_keys, self._selection)
         return [
             child
             for child in effects
-            if self._tables.is_complete(child) and self._source.foreign_keys(self._selection).other_lacks_key_of(child)
+            if self._tables.is_complete(child) and keys().other_lacks_key_of(child, self._selection.has)
         ]
 
     def _ignore_later_keys(self, event: Rows, name: TableName) -> None:
@@ -128,10 +129,24 @@ class Cascades:
             if key.child not in children or not self._tables.is_complete(key.child):
                 continue
             # The same key under another name is listed twice, and the target's one stays.
-            defined_s = self._source.defined_at_s(key.child) if keys.does_more_than_other(key) else 0
+            if not keys.does_more_than_other(key):
+                continue
+            defined_s = self._source.defined_at_s(key.child)
             if defined_s >= event.header.timestamp:
                 keys.keep_other_actions(key)
                 self._later_keys_s = min(self._later_keys_s, defined_s)
+            elif self._is_renamed_later(key, keys):
+                keys.keep_other_actions(key)
+
+    def _is_renamed_later(self, key: ForeignKey, keys: ForeignKeys) -> bool:
+        """Whether the target has a key on a table that the source has renamed since, as in an online schema change.
+
+        In MySQL 8, the time of a table's definition does not tell of a rename.
+        """
+        return any(
+            (each.parent, each.columns) == (key.parent, key.columns) and self._source.cached_schema(each.child) is None
+            for each in keys.keys
+        )
 
     def _missed(
         self, event: Rows, name: TableName, effects: dict[TableName, set[TableName]]

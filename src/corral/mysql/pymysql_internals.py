@@ -75,6 +75,11 @@ def read_ok_packet(connection: Any) -> None:
     connection._read_ok_packet()
 
 
+def rows_of(connection: Any) -> Any:
+    """The rows of the result that was read last."""
+    return connection._result.rows or ()
+
+
 def force_close(connection: Any) -> None:
     """Close a connection without sending COM_QUIT."""
     connection._force_close()

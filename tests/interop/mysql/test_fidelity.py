@@ -51,7 +51,10 @@ class Shop:
 
 def _pair(kind: str, factory: pytest.TempPathFactory, *options: str) -> Iterator[tuple[Database, Database]]:
     directory = factory.mktemp(kind)
-    with Database(kind, directory / "s", 7, options) as source, Database(kind, directory / "t", 8) as target:
+    with (
+        Database(kind, directory / "s", 7, options) as source,
+        Database(kind, directory / "t", 8, ["--lc-messages=de_DE", "--max-error-count=0"]) as target,
+    ):
         yield source, target
 
 
@@ -280,6 +283,34 @@ def test_generated_values_that_gave_a_warning(shop: Shop) -> None:
             task.catch_up()
 
 
+def test_the_error_value_of_an_enum_excuses_no_other_value(shop: Shop) -> None:
+    def insert(first: int, last: int, e: str = "0", v: str = "'a'") -> None:
+        shop.run("SET sql_mode = ''", f"INSERT INTO t SELECT seq, {e}, {v} FROM seq_{first}_to_{last}")
+
+    shop.run("CREATE TABLE t (id INT PRIMARY KEY, e ENUM('a', 'b'), v VARCHAR(9))")
+    insert(1, 9, e="seq % 3")
+    shop.at_target("CREATE DATABASE @@", "CREATE TABLE @@.t (id INT PRIMARY KEY, e ENUM('a', 'b'), v VARCHAR(3))")
+    with shop.task() as task:
+        task.catch_up()
+        # These give more warnings than the target keeps.
+        insert(10, 1500)
+        shop.run("SET sql_mode = ''", "UPDATE t SET e = 0, v = 'b' WHERE id < 5")
+        task.catch_up()
+        shop.at_target("DELETE FROM @@.t WHERE id = 1")
+        with closing(Repair(task.settings, LIMIT_S)) as repair:
+            assert [repair.correct(each) for each in compare(task.settings, 0, lambda *_: None)] == [1]
+        shop.assert_same(task, "t")
+        insert(2000, 3500, v="IF(seq = 3400, 'long', '')")
+        with pytest.raises(ReplicationError, match=r"would change a value: .* column 'v'"):
+            task.fail()
+    shop.at_target("SET sql_mode = ''", "ALTER TABLE @@.t MODIFY v VARCHAR(9), MODIFY e ENUM('a')")
+    with task:
+        task.catch_up()
+        insert(4000, 4001, e="seq % 2 * 2")
+        with pytest.raises(ReplicationError, match=r"would change a value: .* column 'e'"):
+            task.fail()
+
+
 def test_a_cluster_may_refuse_the_lock(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     def as_galera(connection: Any, statement: str) -> Any:
         if "GET_LOCK" in statement:
@@ -326,10 +357,6 @@ def test_a_prepared_table_must_keep_the_values(shop: Shop) -> None:
     ):
         shop.at_target(f"CREATE OR REPLACE TABLE @@.t ({columns})", f"ALTER TABLE @@.t {change}")
         assert sum(finding.is_error for finding in check_task(shop.task().settings)) == count, change
-    shop.at_target(f"CREATE OR REPLACE TABLE @@.t ({columns})", "ALTER TABLE @@.t MODIFY v VARCHAR(3)")
-    for is_error in (False, True):
-        assert [each.is_error for each in check_task(shop.task().settings) if "may cut" in each.problem] == [is_error]
-        shop.run("SET sql_mode = ''", "REPLACE INTO t (id, e) VALUES (1, 'unknown')")
     shop.at_target(f"CREATE OR REPLACE TABLE @@.t ({columns})", "CREATE TABLE @@.u (id INT PRIMARY KEY)")
     shop.run("CREATE TABLE u (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES t (id) ON DELETE CASCADE)")
     assert ["ON DELETE CASCADE" in each.problem for each in check_task(shop.task().settings) if each.is_error] == [True]
@@ -382,11 +409,14 @@ def test_a_cascade_needs_the_key_at_the_target(shop: Shop) -> None:
     shop.run(
         "CREATE TABLE t (id INT PRIMARY KEY)",
         f"CREATE TABLE child (id INT PRIMARY KEY, {key.format('up')})",
-        *(f"INSERT INTO {table} VALUES (1), (2)" for table in ("t", "child")),
+        "CREATE TABLE @@_other.t (id INT PRIMARY KEY)",
+        "ALTER TABLE child ADD CONSTRAINT away FOREIGN KEY (id) REFERENCES @@_other.t (id) ON DELETE CASCADE",
+        *(f"INSERT INTO {table} VALUES (1), (2)" for table in ("t", "@@_other.t", "child")),
     )
     with shop.task() as task:
         task.catch_up()
-    shop.at_target("ALTER TABLE @@.child DROP FOREIGN KEY up")
+    # The key to a parent that is not copied is not needed.
+    shop.at_target("ALTER TABLE @@.child DROP FOREIGN KEY up, DROP FOREIGN KEY away")
     # A later second tells that the key was there before the change.
     shop.run("SET timestamp = UNIX_TIMESTAMP() + 2", "DELETE FROM t WHERE id = 1")
     with task, pytest.raises(ReplicationError, match="the target lacks that key"):

@@ -9,12 +9,17 @@ from dataclasses import replace
 
 import pytest
 
+from corral.mysql.binlog.json_documents import MARK, TypedJson
 from corral.mysql.errors import ReplicationError
+from corral.mysql.schema.selection import TableName
 from corral.mysql.settings import ConflictRule
+from corral.mysql.sinks.database.row_statements import RowWriter
+from corral.mysql.sinks.database.target import Target
+from corral.mysql.source.database import Source
 from corral.mysql.verify.comparison import compare
 from corral.mysql.verify.repair import Repair
 from tests.support.interop.databases import Database
-from tests.support.interop.replicated import LIMIT_S, Task
+from tests.support.interop.replicated import LIMIT_S, Task, address
 
 PAIRS = [("mysql-5.7", "mysql-5.7"), ("mysql-9", "mysql-8.0")]
 COLUMNS = {
@@ -38,6 +43,7 @@ COLUMNS = {
     "DECIMAL(40, 30)": "9.9",
     "DOUBLE": "2",
     "DOUBLE NULL": "0.00001",
+    "FLOAT NULL": "-0.0e0",
     "FLOAT": "0.1",
     "BIGINT UNSIGNED": "~0",
     "BIGINT": "-7",
@@ -98,7 +104,7 @@ def test_types_are_copied_compared_and_repaired(pair):
         values = (f"JSON_EXTRACT(JSON_ARRAY({text}), '$[0]')" for text, _ in documents)
         return [f"INSERT INTO {table} SELECT {number}, {value} FROM other.v" for number, value in enumerate(values)]
 
-    tables = ["copied", "followed", *([] if is_old else ["without_key"])]
+    tables = ["copied", "followed", "without_key"]
     source.run(
         "SET sql_mode = 'ALLOW_INVALID_DATES'",
         "CREATE DATABASE other",
@@ -110,10 +116,16 @@ def test_types_are_copied_compared_and_repaired(pair):
         *(statement for table in tables if table != "followed" for statement in inserts(table)),
     )
 
+    # Without a key, `verify` compares JSON only from MySQL 8 on.
+    compared = tables[:2] if is_old else tables[:]
+
+    def found_by_verify():
+        return [result for result in differences(task) if result.name.table in compared]
+
     def check():
         for table in tables:
             assert shown(target, f"typed.{table}", paths) == shown(source, f"typed.{table}", paths)
-        assert differences(task) == []
+        assert found_by_verify() == []
 
     with Task(source, target, "typed", include=("typed",)) as task:
         task.catch_up()
@@ -133,8 +145,8 @@ def test_types_are_copied_compared_and_repaired(pair):
                 f"DELETE FROM typed.{table} {where}",
                 f"INSERT INTO typed.{table} VALUES {', '.join(map(str, texts))}",
             )
-        found = differences(task)
-        assert [result.name.table for result in found] == tables
+        found = found_by_verify()
+        assert [result.name.table for result in found] == compared
         with closing(Repair(task.settings, LIMIT_S)) as repair:
             for result in found[:2]:
                 assert sorted(result.changed) == sorted(f"`id` = {index}" for index in lossy)
@@ -143,6 +155,59 @@ def test_types_are_copied_compared_and_repaired(pair):
         task.catch_up()
         del tables[2:]
         check()
+
+
+def test_equal_values_are_told_apart(pair):
+    source, target = pair
+    twins = ["2", "2e0", "CAST(2 AS DECIMAL)", "'2020-01-02'", "DATE'2020-01-02'"]
+    source.run(
+        "CREATE DATABASE twins",
+        "USE twins",
+        "CREATE TABLE t (id INT PRIMARY KEY, d JSON, f FLOAT)",
+        "INSERT INTO t VALUES (1, JSON_ARRAY(-0.0e0), 0), (2, NULL, -0.0e0)",
+        "CREATE TABLE without_key (id INT, d JSON)",
+        f"INSERT INTO without_key VALUES {', '.join(f'(9, JSON_ARRAY({each}))' for each in twins)}",
+    )
+    types = ["DATE", "DECIMAL", "DOUBLE", "STRING", "INTEGER"]
+    with Task(source, target, "twins", include=("twins",)) as task:
+        task.catch_up()
+        source.run(
+            *(
+                f"UPDATE twins.without_key SET id = {at} WHERE JSON_TYPE(d->'$[0]') = '{each}'"
+                for at, each in enumerate(types)
+            )
+        )
+        task.catch_up()
+    select = "SELECT JSON_TYPE(d->'$[0]') FROM twins.without_key ORDER BY id"
+    assert [each for (each,) in target.run(select)] == types
+    source.run("DROP TABLE twins.without_key")
+    assert differences(task) == []
+    target.run("DELETE FROM twins.t", "INSERT INTO twins.t VALUES (1, JSON_ARRAY(0.0e0), 0), (2, NULL, 0)")
+    assert [result.changed for result in differences(task)] == [["`id` = 1", "`id` = 2"]]
+
+
+def test_a_row_that_is_there_keeps_its_types(pair):
+    _, target = pair
+    name = TableName("only", "t")
+    target.run(
+        "CREATE DATABASE only", "CREATE TABLE only.t (d JSON, id INT AS (IFNULL(d->'$[0]', 0)) STORED PRIMARY KEY)"
+    )
+    rows = [(TypedJson(f'[1, "{MARK}DATE 2020-01-02"]'), 1), (None, 0)]
+    with closing(Source(address(target))) as server, closing(Target(address(target), "only", {})) as copy:
+        writer = RowWriter(server.reader(schema := server.schema(name)).table, schema, {}, version=server.server.number)
+        for statement in (writer.insert(rows), writer.insert(rows, keeps_existing=True), *map(writer.upsert, rows)):
+            copy.run_alone(statement)
+            assert target.run("SELECT JSON_TYPE(d->'$[1]'), d IS NULL FROM only.t") == ((None, 1), ("DATE", 0))
+
+
+@pytest.mark.parametrize("pair", PAIRS[:1], indirect=True, scope="module", ids="-to-".join)
+def test_too_many_paths_need_a_key(pair):
+    source, target = pair
+    source.run("CREATE DATABASE paths", "CREATE TABLE paths.t (d JSON)", f"INSERT INTO paths.t VALUES ('{[1] * 5001}')")
+    with Task(source, target, "paths", include=("paths",)) as task, pytest.raises(ReplicationError, match="5000 paths"):
+        task.fail()
+    with Task(source, target, "paths", include=("paths",), hidden=("paths.t.d",)) as task:
+        task.catch_up()
 
 
 def test_a_value_that_cannot_be_written_stops_the_task(pair):

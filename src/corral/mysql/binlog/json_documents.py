@@ -43,7 +43,13 @@ def unmarked(text: str) -> str:
 
 def parse_json(text: str) -> Any:
     """The value of a text, with marks if it is TypedJson."""
-    return json.loads(text.marked if isinstance(text, TypedJson) else text, parse_float=Number)
+    marked = text.marked if isinstance(text, TypedJson) else text
+    return json.loads(marked, parse_float=Number, parse_int=_integer if "-0" in marked else None)
+
+
+def _integer(text: str) -> int | Number:
+    """MySQL 5.7 shows the DOUBLE -0.0 as -0, and an int would lose the sign."""
+    return Number("-0.0") if text == "-0" else int(text)
 
 
 def write_json(value: Any) -> str:

@@ -27,7 +27,6 @@ from corral.mysql.sinks.kinds import sink_class
 from corral.mysql.sinks.topic_clients import check_source_topics, check_topics, list_source_topics
 from corral.mysql.source.database import Source
 from corral.mysql.source.filter_types import check_column_uses
-from corral.mysql.source.json_types import check_json_types
 from corral.mysql.source.row_filter import RowFilter
 from corral.mysql.source.start_position import read_position, resolve_position
 
@@ -68,9 +67,6 @@ def check_task(settings: TaskSettings) -> list[Finding]:
         if source is not None and target is not None:
             findings += _check_target_rights(settings, names, target)
             if not any(finding.is_error for finding in findings):
-                keeps_json_types = settings.first_copy and not identify(target).is_mariadb
-                for schema in filter(None, map(reader.cached_schema, names if keeps_json_types else ())):
-                    findings += check_json_types(reader, schema, settings.selection)
                 findings += _check_both(settings, reader, names, source, target)
     return findings
 

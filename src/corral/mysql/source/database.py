@@ -34,6 +34,9 @@ if TYPE_CHECKING:
     from corral.mysql.schema.tables import TableColumn, TableSchema
     from corral.mysql.servers import Address
 
+    Expressions = Callable[["TableReader"], Sequence[str]]
+    """Gives SQL whose values follow those of the columns, as bytes. It may scan the same rows first."""
+
 
 def _read_json(value: bytes) -> str:
     try:
@@ -302,12 +305,11 @@ class Source:
         return TableReader(self._connection, schema, self.collations, with_generated=with_generated)
 
     def read_whole(
-        self, schema: TableSchema, expressions: Sequence[str] = (), *, with_generated: bool = False
+        self, schema: TableSchema, expressions: Expressions = lambda _: (), *, with_generated: bool = False
     ) -> tuple[Position, TableReader, Iterator[list[tuple[Any, ...]]]]:
         """All rows of a table at one binlog position. Writes to the table are blocked for a moment.
 
         A table without transactions has no consistent reads, so it stays locked until it is read.
-        The values of ``expressions`` follow those of the columns, as bytes.
         """
         is_innodb = self.engine(schema.name) == "InnoDB"
         connection = self._connect()
@@ -446,15 +448,24 @@ class TableReader:
             equal += f"{name} = {value} AND "
         return " OR ".join(alternatives)
 
-    def read_all(self, expressions: Sequence[str]) -> Iterator[list[tuple[Any, ...]]]:
+    def read_all(self, expressions: Expressions) -> Iterator[list[tuple[Any, ...]]]:
         """All rows, some at a time. Closes the connection."""
         try:
-            with self._connection.cursor(pymysql.cursors.SSCursor) as cursor:
-                cursor.execute(self._select(expressions))
-                while rows := cursor.fetchmany(1000):
-                    yield self._parsed(rows)
+            yield from map(self._parsed, self._scan(self._select(expressions(self))))
         finally:
             disconnect(self._connection)
+
+    def read_documents(self, column: str) -> Iterator[str]:
+        """All values of a JSON column."""
+        name = quoted(column)
+        for rows in self._scan(f"SELECT {name} FROM {self._name} WHERE {name} IS NOT NULL"):
+            yield from (_read_json(value) for (value,) in rows)
+
+    def _scan(self, statement: str) -> Iterator[Any]:
+        with self._connection.cursor(pymysql.cursors.SSCursor) as cursor:
+            cursor.execute(statement)
+            while rows := cursor.fetchmany(1000):
+                yield rows
 
     def _select(self, expressions: Sequence[str]) -> str:
         """The values of ``expressions`` follow those of the columns, as bytes."""
@@ -487,8 +498,8 @@ def _expression(column: TableColumn) -> str:
     """What gives the value of a column as the log has it."""
     name = quoted(column.name)
     if column.kind is Kind.FLOAT:
-        # Alone it comes with six digits.
-        return f"{name} + 0e0"
+        # Alone it comes with six digits. A sum would lose the sign of -0.
+        return f"{name} * 1e0"
     if column.kind in (Kind.ENUM, Kind.SET, Kind.BITS):
         return f"CAST({name} AS UNSIGNED)"
     if column.binary_size is not None:

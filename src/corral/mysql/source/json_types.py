@@ -1,26 +1,26 @@
 """Reads the SQL types inside MySQL's JSON values.
 
 A SELECT gives only text, in which a date or a binary value is a string, and a DECIMAL is any number. MySQL 8 lists the
-types in the same SELECT. MySQL 5.7 is asked afterwards, by the row's key, for each member that may have one.
+types in the same SELECT. MySQL 5.7 is asked afterwards, by the row's key, for each member that may have one. Without a
+key, a first scan finds the paths of such members, and the second one gives the types at these paths with the rows.
 """
 
 from __future__ import annotations
 
 import json
 import re
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.json_documents import JSON_TABLE_SINCE, MARK, Number, TypedJson, parse_json, write_json
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import ReplicationError
-from corral.mysql.findings import Finding
 from corral.mysql.servers import quoted, text_literal
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Collection, Iterator
 
     from corral.mysql.binlog.rows import Row
-    from corral.mysql.schema.selection import Selection
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.source.database import Source, TableReader
 
@@ -29,7 +29,6 @@ _TYPED_STRING: Final = (
 )
 """How dates, times and binary values are shown, in a syntax that MySQL 5.7 reads, too."""
 _MAY_BE_TYPED: Final = re.compile(_TYPED_STRING)
-_FRACTION: Final = "(^|[ [])-?[0-9]+[.][0-9]"
 _TYPES: Final = {
     **{name: name for name in ("DATE", "TIME", "DATETIME", "DECIMAL")},
     "TIMESTAMP": "DATETIME",
@@ -42,6 +41,10 @@ _QUERY_BYTES: Final = 100_000
 """Of the members' SQL. MySQL 5.7 takes statements of 4 MB by default."""
 _ROW_BYTES: Final = 500
 """A row in a query costs the server about as much as that."""
+_MAX_PATHS: Final = 5000
+"""In a table without a key. The server looks for each of them in each row."""
+_MAX_COMPARED: Final = 1000
+"""Members whose types tell equal rows apart. More could make a statement too large."""
 _LONGEST_FOR_REGEXP: Final = 10_000
 """Bytes. On long text with many digits, MySQL 8 ends a REGEXP with an error (``regexp_time_limit``)."""
 
@@ -81,13 +84,35 @@ def _if_needed(column: str) -> str:
 class JsonTypes:
     """Makes TypedJson of the values of a table that need it. Read the rows with :attr:`expressions`."""
 
-    def __init__(self, source: Source, schema: TableSchema, *, is_quick: bool = False) -> None:
+    def __init__(
+        self, source: Source, schema: TableSchema, *, is_quick: bool = False, hidden: Collection[str] = ()
+    ) -> None:
         """``is_quick`` can miss a DECIMAL without a fraction, if unsigned integers beside it save as much room."""
         self._source = source
         self._schema = schema
-        self.columns = _documents(schema)
+        self.columns = [name for name in _documents(schema) if name not in hidden]
         express = _if_needed if is_quick else _listed
         self.expressions = list(map(express, self.columns)) if can_list_types(source) else []
+        self._paths: dict[str, int] = {}
+        """The number of each member's SQL that :meth:`for_scan` has found."""
+
+    def for_scan(self, reader: TableReader) -> list[str]:
+        """The expressions for reading the whole table from one snapshot. Raises ReplicationError."""
+        if self.expressions or self._schema.key:
+            return self.expressions
+        for column in self.columns:
+            for text in reader.read_documents(column):
+                for *_, value in _candidates([parse_json(text)], 0, quoted(column), "$"):
+                    self._paths.setdefault(value, len(self._paths))
+                if len(self._paths) > _MAX_PATHS:
+                    raise ReplicationError(
+                        f"{self._schema.name}.{column} has numbers or dates at more than {_MAX_PATHS} paths, whose"
+                        " types MySQL 5.7 can tell only by a key: add a primary key, hide the column, or exclude the"
+                        " table"
+                    )
+        # A path that a row lacks gives NULL, which is left out.
+        types = ", ".join(f"CONCAT('{number} ', JSON_TYPE({value}))" for value, number in self._paths.items())
+        return [f"CONCAT_WS(',', {types})"] if types else []
 
     def read_where(self, reader: TableReader, condition: str) -> list[Row]:
         """The rows that fulfil a condition, with types."""
@@ -98,6 +123,8 @@ class JsonTypes:
         indexes = [index for index, column in enumerate(reader.table.columns) if column.name in self.columns]
         if self.expressions:
             return [self._with_listed(row, indexes) for row in rows]
+        if self._paths:
+            return [self._with_paths(reader, row, indexes) for row in rows]
         for index in indexes if self._schema.key else ():
             self._ask(reader, rows, index)
         return rows
@@ -119,6 +146,18 @@ class JsonTypes:
                 )
             values = (*values[:index], TypedJson(write_json(root[0])), *values[index + 1 :])
         return values
+
+    def _with_paths(self, reader: TableReader, row: Row, indexes: list[int]) -> Row:
+        *values, listed = row
+        types = dict(each.split(" ", 1) for each in listed.decode().split(",") if each)
+        for index in indexes:
+            if values[index] is None:
+                continue
+            root = [parse_json(values[index])]
+            members = list(_candidates(root, 0, quoted(str(reader.table.columns[index].name)), "$"))
+            if sum(_mark(parent, key, types[str(self._paths[value])]) for parent, key, value in members):
+                values[index] = TypedJson(write_json(root[0]))
+        return tuple(values)
 
     def _ask(self, reader: TableReader, rows: list[Row], index: int) -> None:
         column, table = quoted(str(reader.table.columns[index].name)), quoted(*self._schema.name)
@@ -167,6 +206,8 @@ def _mark(parent: Any, key: int | str, name: str) -> bool:
         # MySQL 5.7 shows 2.0 as 2.
         parent[key] = Number(f"{value}.0")
         return True
+    if name == "DOUBLE":
+        return bool(value == "-0.0")
     is_number = isinstance(value, Number) or type(value) is int
     fits = is_number if name == "DECIMAL" else name in _TYPES and bool(_MAY_BE_TYPED.fullmatch(str(value)))
     if fits:
@@ -174,21 +215,19 @@ def _mark(parent: Any, key: int | str, name: str) -> bool:
     return fits
 
 
-def check_json_types(source: Source, schema: TableSchema, selection: Selection) -> Iterator[Finding]:
-    """Whether the snapshot of a table could lose types. That may read the whole table."""
-    if schema.key or can_list_types(source):
-        return
-    columns = _documents(schema)
-    pattern = text_literal(f'"({_TYPED_STRING})"|{_FRACTION}')
-    for column in sorted(set(columns) - selection.hidden_columns(schema.name, columns)):
-        condition = f"CAST({quoted(column)} AS CHAR) REGEXP {pattern}"
-        is_lossy = bool(source.query(f"SELECT 1 FROM {quoted(*schema.name)} WHERE {condition} LIMIT 1"))
-        yield Finding(
-            is_lossy,
-            f"MySQL 5.7 cannot tell the types inside JSON in a table without a key, and {schema.name}.{column} "
-            + ("may have dates, decimals or binary values" if is_lossy else "gets integers for all whole numbers"),
-            "add a primary key, hide the column, or exclude the table",
-        )
+def has_types_of(column: str, document: str) -> str:
+    """The condition that a JSON column, which is equal to a document from the binlog, also has the types in it."""
+    conditions = ["TRUE"]
+    for parent, key, sql in islice(_candidates([parse_json(document)], 0, quoted(column), "$"), _MAX_COMPARED):
+        value = parent[key]
+        if isinstance(value, Number | int):
+            wanted = "= 'DOUBLE'" if isinstance(value, Number) else "LIKE '%INTEGER'"
+        elif value.startswith(f"{MARK}DECIMAL"):
+            wanted = "= 'DECIMAL'"
+        else:
+            wanted = "<> 'STRING'" if value.startswith(MARK) else "= 'STRING'"
+        conditions.append(f"JSON_TYPE({sql}) {wanted}")
+    return f"({' AND '.join(conditions)})"
 
 
 def _containers(value: Any) -> Iterator[Any]:
@@ -212,7 +251,9 @@ def _candidates(parent: Any, key: int | str, document: str, path: str) -> Iterat
             else:
                 # No path of MySQL 5.7 names the empty key, but it is the first of all.
                 yield from _candidates(value, name, _extracted(document, f"{path}.*"), "$[0]")
-    elif type(value) in (Number, int) or (isinstance(value, str) and _MAY_BE_TYPED.fullmatch(value)):
+    elif type(value) in (Number, int) or (
+        isinstance(value, str) and (value[:1] == MARK or _MAY_BE_TYPED.fullmatch(value))
+    ):
         yield parent, key, _extracted(document, path)
 
 

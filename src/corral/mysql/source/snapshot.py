@@ -25,8 +25,7 @@ from typing import TYPE_CHECKING, Any, Final
 import pymysql
 
 from corral.mysql.binlog.tables import Kind
-from corral.mysql.findings import raise_for_errors
-from corral.mysql.source.json_types import JsonTypes, check_json_types
+from corral.mysql.source.json_types import JsonTypes
 from corral.mysql.source.sorting import with_room_to_sort
 
 if TYPE_CHECKING:
@@ -234,14 +233,19 @@ class Snapshot:
             return SnapshotStep(name, self._source.log_end(), TableState(Phase.COPYING), definition)
         if not schema.key:
             log.warning("%s has no key, so its snapshot is one step that cannot be resumed", name)
-        if self.reads_json_types:
-            raise_for_errors(check_json_types(self._source, schema, self._selection))
-        types = JsonTypes(self._source, schema, is_quick=True) if self.reads_json_types else None
-        expressions = types.expressions if types else ()
-        end, reader, batches = self._source.read_whole(schema, expressions, with_generated=self._for_records)
+        types = self._json_types(schema)
+        end, reader, batches = self._source.read_whole(
+            schema, types.for_scan if types else lambda _: (), with_generated=self._for_records
+        )
         if types:
             batches = (types.add(reader, rows) for rows in batches)
         return SnapshotStep(name, end, TableState(Phase.DONE), definition, self._table(schema, reader), batches)
+
+    def _json_types(self, schema: TableSchema) -> JsonTypes | None:
+        if not self.reads_json_types:
+            return None
+        hidden = self._selection.hidden_columns(schema.name, [column.name for column in schema.columns])
+        return JsonTypes(self._source, schema, is_quick=True, hidden=hidden)
 
     def _is_chunked(self, schema: TableSchema) -> bool:
         # Chunks can repeat a row that the binlog had, which consumers recognise only by the key of its record.
@@ -260,7 +264,7 @@ class Snapshot:
             reader = self._source.reader(schema if needs_values else _as_text(schema), with_generated=self._for_records)
             self._reader = schema, reader, self._table(schema, reader)
         _, reader, table = self._reader
-        types = JsonTypes(self._source, schema, is_quick=True) if self.reads_json_types else None
+        types = self._json_types(schema)
         rest, expressions = self.pending[schema.name].rest, types.expressions if types else ()
         rows = with_room_to_sort(self._source, lambda: reader.read(rest, self._limit, expressions, locks=locks))
         if types:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import time
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
@@ -35,9 +36,10 @@ _EXACT: Final = {
     **dict.fromkeys((Kind.STRING, Kind.JSON), "SHA2({}, 256)"),
     **dict.fromkeys((Kind.GEOMETRY, Kind.VECTOR), "SHA2(CAST({} AS BINARY), 256)"),
     **dict.fromkeys((Kind.BITS, Kind.ENUM, Kind.SET), "CAST({} AS UNSIGNED)"),
-    Kind.FLOAT: "{} + 0e0",
+    Kind.FLOAT: "{} * 1e0",
 }
 """Expressions whose text tells all values of a kind apart. Alone, a FLOAT comes with six digits."""
+_WITHOUT_SIGNED_ZERO: Final = _EXACT | dict.fromkeys((Kind.FLOAT, Kind.DOUBLE), "{} + 0e0")
 
 
 @dataclass(slots=True)
@@ -87,15 +89,23 @@ def compare(
         target.close()
 
 
-def _read_document(text: str | bytes, *, has_types: bool) -> list[Any]:
-    """A JSON value for comparisons. Without the wrappers, null would equal SQL's NULL, and true would equal 1."""
+def _read_document(text: str | bytes, *, has_types: bool, is_written: bool) -> list[Any]:
+    """A JSON value for comparisons. Without the wrappers, null would equal SQL's NULL, and true would equal 1.
 
-    def read_number(digits: str) -> tuple[Decimal, bool]:
-        return Decimal(digits), has_types and digits.lstrip("-").isdigit()
+    ``is_written``: the text is an application's, whose -0 is the integer 0. MySQL 5.7 shows the DOUBLE -0.0 like that.
+    """
+
+    def read_number(digits: str) -> tuple[Decimal, bool, bool]:
+        is_negative = digits[0] == "-" and not (is_written and digits == "-0")
+        return Decimal(digits), has_types and digits.lstrip("-").isdigit() and digits != "-0", is_negative
 
     return [
         json.loads(text.marked if isinstance(text, TypedJson) else text, parse_int=read_number, parse_float=read_number)
     ]
+
+
+def _is_negative_zero(value: Any) -> bool:
+    return isinstance(value, float) and not value and math.copysign(1, value) < 0
 
 
 class _Side:
@@ -111,6 +121,7 @@ class _Side:
         selection: Selection | None = None,
         *,
         has_types: bool,
+        has_signed_zero: bool,
     ) -> None:
         """One of the two tables.
 
@@ -122,7 +133,11 @@ class _Side:
             converted: the columns that have another character set on the other side. They are compared in UTF-8.
             selection: at the source: which rows are copied.
             has_types: whether both sides keep SQL types inside JSON.
+            has_signed_zero: whether both sides keep -0 in a FLOAT or a DOUBLE.
         """
+        self._is_source = selection is not None
+        self._exact = _EXACT if has_signed_zero else _WITHOUT_SIGNED_ZERO
+        self._has_floats = has_signed_zero and any(each.kind in (Kind.FLOAT, Kind.DOUBLE) for each in schema.columns)
         self._server = server
         self._schema = schema
         self._names = names
@@ -141,17 +156,21 @@ class _Side:
         rows = self.reader.read_where(where) if types is None else types.read_where(self.reader, where)
         if self._converted:
             rows = list(map(self._in_utf8, rows))
-        if not self._documents:
-            return rows
-        return [
-            tuple(
-                _read_document(value, has_types=types is not None)
-                if value is not None and column.name in self._documents
-                else value
-                for column, value in zip(self.reader.table.columns, row, strict=True)
-            )
-            for row in rows
-        ]
+        if self._documents:
+            rows = list(map(self._with_documents, rows))
+        if self._has_floats:
+            # To Python, -0.0 equals 0.0.
+            rows = [(*row, [at for at, value in enumerate(row) if _is_negative_zero(value)]) for row in rows]
+        return rows
+
+    def _with_documents(self, row: tuple[Any, ...]) -> tuple[Any, ...]:
+        read = partial(_read_document, has_types=self._types is not None)
+        return tuple(
+            read(value, is_written=self._is_source and column.kind is not Kind.JSON)
+            if value is not None and column.name in self._documents
+            else value
+            for column, value in zip(self.reader.table.columns, row, strict=True)
+        )
 
     def _in_utf8(self, row: tuple[Any, ...]) -> tuple[Any, ...]:
         decode = self._server.charsets.decode
@@ -174,7 +193,7 @@ class _Side:
             name = quoted(column.name)
             if column.name in self._converted:
                 name = f"CONVERT({name} USING utf8mb4)"
-            text = _EXACT.get(column.kind, "{}").format(name)
+            text = self._exact.get(column.kind, "{}").format(name)
             columns.append(f"IFNULL({text}, 'NULL')")
         columns += [f"IFNULL({each}, 'NULL')" for each in (self._types.expressions if self._types else ())]
         digest = f"CONV(LEFT(SHA2(CONCAT_WS(',', {', '.join(columns)}), 256), 16), 16, 10)"
@@ -254,11 +273,14 @@ class _Comparison:
         )
         has_types = bool(documents) and all(ours.kind is theirs.kind for ours, theirs in documents)
         sums_have_types = has_types and all(map(can_list_types, self._servers))
+        # MariaDB stores 0 for it.
+        has_signed_zero = not any(each.server.is_mariadb for each in self._servers)
+        side = partial(_Side, has_types=has_types, has_signed_zero=has_signed_zero)
         own, *self._sharing = (
-            _Side(self._servers[0], replace(first, name=name), {}, *at_source, self._selection, has_types=has_types)
+            side(self._servers[0], replace(first, name=name), {}, *at_source, self._selection)
             for name in (result.name, *self._servers[0].sharing(self._selection, result.name))
         )
-        sides = (own, _Side(self._servers[1], second, names, *at_target, has_types=has_types))
+        sides = (own, side(self._servers[1], second, names, *at_target))
         if first.key:
             self._look_again(sides, self._find(sides, reads_all=has_types and not sums_have_types), patience_s)
         elif documents and not sums_have_types:

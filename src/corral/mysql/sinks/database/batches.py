@@ -7,19 +7,34 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import pymysql
 
-from corral.mysql.errors import CollisionError, ConflictError
+from corral.mysql.errors import CollisionError, ConflictError, ReplicationError
+from corral.mysql.pymysql_internals import rows_of
 from corral.mysql.schema.json_expressions import SUBQUERY
 from corral.mysql.sinks.database.row_statements import COLLISION, RowStatement
-from corral.mysql.sinks.database.strict_mode import is_of_lax_column, run_without_strict_mode
+from corral.mysql.sinks.database.strict_mode import (
+    AFTER_LAX,
+    BEFORE_LAX,
+    SHOW_WARNINGS,
+    TOO_MANY_WARNINGS,
+    changed_value,
+    is_of_generated_column,
+    restore_strict_mode,
+    undo_lax,
+)
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
 BEGIN: Final = (b"BEGIN", b"SET SESSION wait_timeout = 40")
 """A process that stands still would hold its locks for hours. So the server ends the connection."""
 COMMIT: Final = (b"COMMIT", b"SET SESSION wait_timeout = 86400")
+_CHANGED: Final = "the target would change a value"
 _TOO_LARGE: Final = 1153
+_ENDS_TRANSACTION: Final = (1205, 1213)
+"""A lock wait timeout, which may do so, and a deadlock."""
 _MAX_SUBQUERIES: Final = 100
+_FEWER_ROWS: Final = (200, 20, 1)
+"""The sizes that statements without strict mode get, one after the other, while they give too many warnings."""
 
 
 def run_batch(connection: Any, statements: Sequence[RowStatement | bytes]) -> int:
@@ -27,8 +42,7 @@ def run_batch(connection: Any, statements: Sequence[RowStatement | bytes]) -> in
 
     Raises ConflictError if one does not meet the rows that it should, and pymysql.Error.
     """
-    texts = [each if isinstance(each, bytes) else each.text for each in statements]
-    text = b";".join(texts)
+    text = b";".join([text for each in statements for text in _texts(each)])
     size, limit = len(text), connection.max_allowed_packet
     if (size >= limit or text.count(SUBQUERY) > _MAX_SUBQUERIES) and (halves := _halves(statements)):
         run_batch(connection, halves[0])
@@ -42,29 +56,78 @@ def run_batch(connection: Any, statements: Sequence[RowStatement | bytes]) -> in
     try:
         for done, statement in enumerate(statements):
             met = connection.next_result() if done else connection.query(text)
-            if isinstance(statement, RowStatement) and statement.counts and met != len(statement.rows):
-                for _ in statements[done + 1 :]:
-                    connection.next_result()
-                raise _missing(statement, met)
-    except pymysql.DatabaseError as error:
-        if not _needs_lax_mode(statements[done], error):
-            _raise_explained(error, texts[done])
-        # The server has left out the statements after this one, too. Any of them may fail in the same way.
-        for statement in statements[done:]:
             if isinstance(statement, bytes):
-                met = connection.query(statement)
-            elif (met := run_alone(connection, statement)) != len(statement.rows) and statement.counts:
-                raise _missing(statement, met) from None
+                continue
+            warning = None
+            if statement.is_lax:
+                met, warning = _read_lax(connection, statement)
+            if warning is not None or (statement.counts and met != len(statement.rows)):
+                _discard_results(connection, statements[done + 1 :])
+                count = len(statement.rows)
+                problem = f"{count - met} of {count} rows are missing" if warning is None else f"{_CHANGED}: {warning}"
+                raise ConflictError(f"{problem}: {_shown(statement.text)}")
+    except pymysql.DatabaseError as error:
+        # The server has left out the statements after this one, too. Any of them may fail in the same way.
+        return run_batch(connection, _next_attempt(connection, statements[done:], error))
     return met
 
 
-def _missing(statement: RowStatement, met: int) -> ConflictError:
-    count = len(statement.rows)
-    return ConflictError(f"{count - met} of {count} rows are missing: {_shown(statement.text)}")
+def _texts(statement: RowStatement | bytes) -> tuple[bytes, ...]:
+    if isinstance(statement, bytes):
+        return (statement,)
+    return (*BEFORE_LAX, statement.text, SHOW_WARNINGS, AFTER_LAX) if statement.is_lax else (statement.text,)
 
 
-def _needs_lax_mode(statement: RowStatement | bytes, error: pymysql.DatabaseError) -> bool:
-    return isinstance(statement, RowStatement) and is_of_lax_column(statement, error.args[0], str(error.args[-1]))
+def _read_lax(connection: Any, statement: RowStatement) -> tuple[int, str | None]:
+    """Read the results after the first one: how many rows were met, and the warning about a changed value."""
+    for _ in BEFORE_LAX:
+        met = connection.next_result()
+    connection.next_result()
+    warning = changed_value(statement, rows_of(connection))
+    connection.next_result()
+    return met, warning
+
+
+def _discard_results(connection: Any, rest: Sequence[RowStatement | bytes]) -> None:
+    """Read what the rest of a failed batch gives. Its errors may follow from the first failure."""
+    try:
+        for _ in range(sum(len(_texts(each)) for each in rest)):
+            connection.next_result()
+    except pymysql.DatabaseError as error:
+        restore_strict_mode(connection)
+        if error.args[0] in _ENDS_TRANSACTION or not connection.open:
+            raise
+
+
+def _next_attempt(
+    connection: Any, rest: Sequence[RowStatement | bytes], error: pymysql.DatabaseError
+) -> list[RowStatement | bytes]:
+    """Statements that do the same as ``rest``, whose first one has failed. Raises if there are none."""
+    failed = rest[0]
+    if isinstance(failed, bytes):
+        _raise_explained(error, failed)
+    if not failed.is_lax:
+        if not is_of_generated_column(failed, error.args[0], str(error.args[-1])):
+            _raise_explained(error, failed.text)
+        return [each if isinstance(each, bytes) else replace(each, is_doubtful=bool(each.generated)) for each in rest]
+    restore_strict_mode(connection)
+    if error.args[0] != TOO_MANY_WARNINGS:
+        _raise_explained(error, failed.text)
+    size = next((each for each in _FEWER_ROWS if each < len(failed.rows)), None)
+    if size is None:
+        raise ReplicationError(
+            "the target keeps too few warnings to tell whether it changes a value: raise max_error_count there:"
+            f" {_shown(failed.text)}"
+        ) from error
+    undo_lax(connection)
+    return [part for each in rest for part in _lax_parts(each, size)]
+
+
+def _lax_parts(statement: RowStatement | bytes, size: int) -> Iterator[RowStatement | bytes]:
+    if isinstance(statement, bytes) or not statement.is_lax:
+        yield statement
+    else:
+        yield from (statement.part(start, start + size) for start in range(0, len(statement.rows), size))
 
 
 def _raise_explained(error: pymysql.DatabaseError, statement: bytes) -> NoReturn:
@@ -86,21 +149,12 @@ def _halves(
     if isinstance(statement, bytes) or statement.separator is None or len(statement.rows) < 2:
         return None
     middle = len(statement.rows) // 2
-    return [replace(statement, rows=statement.rows[:middle])], [replace(statement, rows=statement.rows[middle:])]
+    return [statement.part(0, middle)], [statement.part(middle, len(statement.rows))]
 
 
 def run_alone(connection: Any, statement: RowStatement) -> int:
-    """Run a statement that may meet any number of rows. Returns the number."""
-    text = statement.text
-    try:
-        try:
-            return int(connection.query(text))
-        except pymysql.DatabaseError as error:
-            if not _needs_lax_mode(statement, error):
-                raise
-        return run_without_strict_mode(connection, statement)
-    except pymysql.DatabaseError as error:
-        _raise_explained(error, text)
+    """Run a statement that may meet any number of rows. Returns the number, if the statement has one row."""
+    return run_batch(connection, [replace(statement, counts=False)])
 
 
 def _shown(statement: bytes) -> str:

@@ -8,18 +8,17 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.findings import Finding
-from corral.mysql.schema.column_types import charset_name, read_type
+from corral.mysql.schema.column_types import charset_name
 from corral.mysql.schema.definitions import read_members, show_create_table
 from corral.mysql.schema.foreign_keys import ForeignKeys
-from corral.mysql.schema.statement_tokens import read_tokens
 from corral.mysql.schema.tables import read_schema
-from corral.mysql.servers import query, quoted
+from corral.mysql.servers import query
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from corral.mysql.schema.selection import Selection, TableName
-    from corral.mysql.schema.tables import TableColumn, TableSchema
+    from corral.mysql.schema.tables import TableColumn
     from corral.mysql.source.database import Source
 
 _SCALE: Final = re.compile(r"(?:(?:decimal|float|double)\(\d+,|(?:time|datetime|timestamp)\()(\d+)")
@@ -75,25 +74,6 @@ def check_prepared_table(source: Source, target: Any, selection: Selection, name
             yield Finding(True, problem, f"give it the type of the source, {_FULL}")
         elif metadata in (None, "NO_LOG") and _reading(column) != _reading(other):
             yield Finding(True, problem, f"give it the type of the source, {_FULL}")
-        elif finding := _check_beside_enum(source, ours, column, other):
-            yield finding
-
-
-def _check_beside_enum(source: Source, table: TableSchema, ours: TableColumn, theirs: TableColumn) -> Finding | None:
-    """A row with the error value of an ENUM is written without strict mode, which would cut the other values."""
-    enums = [quoted(column.name) for column in table.columns if column.kind is Kind.ENUM]
-    if not enums or ours.kind is not theirs.kind or ours.kind not in (Kind.INTEGER, Kind.DECIMAL, Kind.STRING):
-        return None
-    old, new = (read_type(read_tokens(each.full_type), source.charsets, each.charset or "") for each in (ours, theirs))
-    if new.keeps(old, is_strict=False):
-        return None
-    condition = " OR ".join(f"{name} = 0" for name in enums)
-    return Finding(
-        bool(source.query(f"SELECT 1 FROM {quoted(*table.name)} WHERE {condition} LIMIT 1")),
-        f"{table.name}.{ours.name} is {_shown(theirs)} at the target, which may cut the values of rows that have the"
-        " empty error value of an ENUM",
-        "give it the type of the source",
-    )
 
 
 def _check_cascades(source: Source, target: Any, selection: Selection, name: TableName) -> Iterator[Finding]:

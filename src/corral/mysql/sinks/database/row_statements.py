@@ -14,6 +14,7 @@ from corral.mysql.schema.json_expressions import JsonWriter
 from corral.mysql.schema.literals import column_literals, literal_writer
 from corral.mysql.schema.tables import is_hash_column
 from corral.mysql.servers import quoted
+from corral.mysql.source.json_types import has_types_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -50,8 +51,12 @@ class RowStatement:
     """Whether it must meet exactly as many rows as it has."""
     changes: list[RowChange] = field(default_factory=list)
     """What it does, if conflicts are solved row by row."""
-    lax_columns: frozenset[str] = frozenset()
-    """The columns whose values strict mode may refuse: generated ones, and an ENUM that gets its error value."""
+    generated: frozenset[str] = frozenset()
+    """The columns that the target computes."""
+    is_doubtful: bool = False
+    """Whether strict mode may refuse their values."""
+    enum_errors: list[tuple[int, str]] = field(default_factory=list)
+    """The index in ``rows`` and the column of each error value of an ENUM that it writes."""
     size: int = field(init=False)
 
     def __post_init__(self) -> None:
@@ -61,6 +66,16 @@ class RowStatement:
     def text(self) -> bytes:
         """The SQL text."""
         return self.head + (self.separator or b"").join(self.rows) + self.tail
+
+    @property
+    def is_lax(self) -> bool:
+        """Whether it runs without strict mode."""
+        return self.is_doubtful or bool(self.enum_errors)
+
+    def part(self, start: int, end: int) -> RowStatement:
+        """The statement for a slice of its rows."""
+        errors = [(at - start, name) for at, name in self.enum_errors if start <= at < end]
+        return replace(self, rows=self.rows[start:end], enum_errors=errors)
 
 
 @dataclass(slots=True)
@@ -105,7 +120,7 @@ class RowWriter:
         self.target = target
         self._compares_rows = compares_rows
         generated = frozenset(column.name for column in target.columns if column.is_generated)
-        self._statement = partial(RowStatement, lax_columns=generated)
+        self._statement = partial(RowStatement, generated=generated)
         self._fields: list[_Field] = []
         self._constants: list[tuple[bytes, bytes]] = []
         """Names and values of hidden columns."""
@@ -132,19 +147,24 @@ class RowWriter:
                 self._fields.append(by_name[name])
         self._inserts: dict[tuple[int, ...], tuple[bytes, list[_Field]]] = {}
         """The beginning of a statement, and the columns that it writes, by the columns that rows do not have."""
-        self._enums = [each.index for each in self._fields if each.column.kind is Kind.ENUM]
+        self._enums = [each for each in self._fields if each.column.kind is Kind.ENUM]
         self._key = [by_name[name] for name in target.key if name in by_name]
         if len(self._key) < len(target.key):
             self._key = []
-        # In MySQL 5.7, IF drops the types inside JSON.
-        written = [each.name for each in sorted(self._fields, key=lambda each: each.column.kind is Kind.JSON)]
-        first = written[0] if written else self._constants[0][0]
+        # IF gives back an integer as it is, and an ENUM only as text.
+        ranks = {Kind.INTEGER: 0, Kind.JSON: 2, Kind.ENUM: 3}
+        written = sorted(self._fields, key=lambda each: ranks.get(each.column.kind, 1))
+        first = written[0].name if written else self._constants[0][0]
         is_same = b" AND ".join(map(_is_inserted, self._key)) or first + b" <> " + first
+        checked = b"(%s OR %s)" % (is_same, _RAISE_COLLISION)
         # Both branches have the column's type. A server would convert another one, or refuse it beside a UUID.
-        duplicate = b" ON DUPLICATE KEY UPDATE %s = IF(%s OR %s, " % (first, is_same, _RAISE_COLLISION)
-        self._keep = duplicate + b"%s, %s)" % (first, first)
-        self._overwrite = duplicate + b"VALUES(%s), %s)" % (first, first)
-        self._overwrite += b"".join(b", %s = VALUES(%s)" % (name, name) for name in written[1:])
+        unchanged = b"IF(%s, %s, %s)" % (checked, first, first)
+        if written and written[0].column.kind is Kind.JSON:
+            # In MySQL 5.7, IF drops the types inside JSON. The second path finds nothing, which gives NULL.
+            path = b"IF(%s AND %s IS NOT NULL, '$[0]', '$[1]')" % (checked, first)
+            unchanged = b"JSON_EXTRACT(JSON_ARRAY(%s), %s)" % (first, path)
+        self._keep = b" ON DUPLICATE KEY UPDATE %s = %s" % (first, unchanged)
+        self._overwrite = self._keep + b"".join(b", %s = VALUES(%s)" % (each.name, each.name) for each in written)
 
     def target_name(self, column: str) -> str:
         """What a column of the source is called at the target."""
@@ -172,9 +192,8 @@ class RowWriter:
         """A number that stands for the row, as long as its key is the same; for the table if it has no key."""
         return hash((self.target.name, *[row[each.index] for each in self._key]))
 
-    def has_enum_error(self, rows: Sequence[Row | None]) -> bool:
-        """Whether an ENUM has the error value, which only a session without strict mode can store."""
-        return any(row is not None and row[index] == 0 for index in self._enums for row in rows)
+    def _enum_errors(self, rows: Sequence[Row]) -> list[tuple[int, str]]:
+        return [(at, each.column.name) for each in self._enums for at, row in enumerate(rows) if row[each.index] == 0]
 
     def insert(self, rows: Sequence[Row], *, keeps_existing: bool = False) -> RowStatement:
         """Insert rows, which all have the same columns.
@@ -190,6 +209,8 @@ class RowWriter:
             found = self._inserts[absent] = head, fields
         head, fields = found
         end = b"".join([b", " + value for _, value in self._constants]) + b")"
+        if not fields:
+            end = end.removeprefix(b", ")
         if len(rows) < _MANY_ROWS or not fields:
             texts = [b"(" + b", ".join([each.write(row[each.index]) for each in fields]) + end for row in rows]
         else:
@@ -198,7 +219,8 @@ class RowWriter:
                 *[column_literals(each.kind, each.write, columns[each.index]) for each in fields], strict=True
             )
             texts = list(map((b"(" + b",".join(formats) + end).__mod__, zip(*values, strict=True)))
-        return self._statement(head, texts, b", ", self._keep if keeps_existing else b"", counts=not keeps_existing)
+        tail, errors = self._keep if keeps_existing else b"", self._enum_errors(rows) if self._enums else []
+        return self._statement(head, texts, b", ", tail, counts=not keeps_existing, enum_errors=errors)
 
     def upsert(self, row: Row) -> RowStatement:
         """Insert a row, or overwrite the one with its key. Any other duplicate gives the error COLLISION."""
@@ -223,7 +245,11 @@ class RowWriter:
         if not is_changed:
             return None
         # Rows that get the same values share a statement. None of them is there twice, because it would not change.
-        return self._for_row(b"UPDATE " + self._name + b" SET " + b", ".join(changes) + b" WHERE ", before)
+        statement = self._for_row(b"UPDATE " + self._name + b" SET " + b", ".join(changes) + b" WHERE ", before)
+        if self._enums:
+            unchanged = self._enum_errors([before])
+            statement.enum_errors = [each for each in self._enum_errors([after]) if each not in unchanged]
+        return statement
 
     def overwrite(self, current: Row, after: Row) -> RowStatement:
         """Give all columns of a row the values of another one. ``current`` needs only the key."""
@@ -233,7 +259,7 @@ class RowWriter:
             if after[each.index] is not ABSENT
         ]
         head = b"UPDATE " + self._name + b" SET " + b", ".join(changes) + b" WHERE "
-        return self._statement(head, [self.key_condition(current)])
+        return self._statement(head, [self.key_condition(current)], enum_errors=self._enum_errors([after]))
 
     def delete(self, row: Row) -> RowStatement:
         """Delete a row."""
@@ -281,7 +307,11 @@ class RowWriter:
             return b"(" + b" AND ".join([self.key_condition(row), *parts]) + b")"
         # Of two rows with 2 and 2.0 in their JSON, both may be found.
         documents = [each for each in self._fields if each.kind is Kind.JSON and isinstance(row[each.index], str)]
-        order = b", ".join(_has_text(each, row[each.index]) + b" DESC" for each in documents)
+        tests = [_has_text(each, row[each.index]) for each in documents]
+        # The text does not tell a date from a string, nor in MySQL 5.7 these two numbers.
+        typed = [each for each in documents if each.column.kind is Kind.JSON]
+        tests += [has_types_of(each.column.name, row[each.index]).encode() for each in typed]
+        order = b", ".join(test + b" DESC" for test in tests)
         return b" AND ".join(parts) + (b" ORDER BY " + order if order else b"") + b" LIMIT 1"
 
 
@@ -343,6 +373,8 @@ def merged(last: RowStatement, new: RowStatement, limit: int) -> bool:
         return False
     if last.size + new.size > limit:
         return False
+    if new.enum_errors:
+        last.enum_errors += [(len(last.rows) + at, name) for at, name in new.enum_errors]
     last.rows += new.rows
     last.changes += new.changes
     last.size += new.size

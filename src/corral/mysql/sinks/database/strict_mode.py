@@ -1,19 +1,31 @@
-"""Strict mode finds columns that are too small. But it also refuses generated values that a lax source has stored."""
+"""Strict mode finds columns that are too small. But it also refuses values that a lax source has stored.
+
+These are the error value of an ENUM, and generated values that give a warning. A statement with them runs without
+strict mode, and its warnings tell whether the server has changed any other value.
+"""
 
 from __future__ import annotations
 
 import re
-from dataclasses import replace
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.mysql.errors import ReplicationError
+import pymysql
+
 from corral.mysql.servers import query
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from corral.mysql.sinks.database.row_statements import RowStatement
 
 LAX: Final = "NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES"
 STRICT: Final = f"{LAX},STRICT_ALL_TABLES"
+BEFORE_LAX: Final = (b"SAVEPOINT lax", f"SET SESSION sql_mode = '{LAX}'".encode())
+SHOW_WARNINGS: Final = b"SHOW WARNINGS"
+AFTER_LAX: Final = f"SET SESSION sql_mode = IF(@@warning_count <= @@max_error_count, '{STRICT}', 'none')".encode()
+"""Fails if the server has not kept all warnings, so that no later statement of the batch runs."""
+TOO_MANY_WARNINGS: Final = 1231
 _OF_EXPRESSIONS: Final = (1365, 1411, 1441, 1916, 1918, 3020, 3156, 4037, 4038)
 """An operand or an argument is not valid."""
 _WRONG_VALUE: Final = 1292
@@ -23,28 +35,45 @@ _OF_COLUMNS: Final = (1048, 1263, 1264, 1265, _WRONG_VALUE, 1300, 1364, 1366, 14
 _COLUMN: Final = re.compile(r" column (?:`.*`\.)?['`](.*)['`] at row \d+$", re.DOTALL)
 
 
-def is_of_lax_column(statement: RowStatement, code: int, message: str) -> bool:
-    """Whether an error or a warning concerns only the ``lax_columns`` of a statement."""
+def prepare_session(connection: Any) -> None:
+    """Switch strict mode on, and make the warnings readable."""
+    query(connection, f"SET SESSION sql_mode = '{STRICT}', lc_messages = 'en_US'")
+    # MySQL 8 asks for a privilege, but has this default.
+    with suppress(pymysql.OperationalError):
+        query(connection, "SET SESSION max_error_count = 1024")
+
+
+def undo_lax(connection: Any) -> None:
+    """Take back the statement whose warnings were too many."""
+    query(connection, "ROLLBACK TO SAVEPOINT lax")
+
+
+def restore_strict_mode(connection: Any) -> None:
+    """Call this if a batch may have ended in a statement without strict mode."""
+    if connection.open:
+        query(connection, f"SET SESSION sql_mode = '{STRICT}'")
+
+
+def is_of_generated_column(statement: RowStatement, code: int, message: str) -> bool:
+    """Whether an error or a warning concerns only values that the target computes."""
     if match := _COLUMN.search(message):
-        return match[1] in statement.lax_columns
+        return match[1] in statement.generated
     is_of_operand = code == _WRONG_VALUE and message.startswith(("Truncated incorrect ", "Incorrect "))
-    return bool(statement.lax_columns) and (is_of_operand or code in _OF_EXPRESSIONS)
+    return bool(statement.generated) and (is_of_operand or code in _OF_EXPRESSIONS)
 
 
-def run_without_strict_mode(connection: Any, statement: RowStatement) -> int:
-    """Returns how many rows a statement has met. Raises ReplicationError if a value that it writes was changed."""
-    met = 0
-    query(connection, f"SET SESSION sql_mode = '{LAX}'")
-    # Row by row, because a server keeps only some warnings of a statement.
-    try:
-        for row in statement.rows:
-            met += connection.query(replace(statement, rows=[row]).text)
-            for level, code, text in query(connection, "SHOW WARNINGS"):
-                message = text.decode(errors="replace")
-                is_changed = level != b"Note" and int(code) in _OF_COLUMNS
-                if is_changed and not is_of_lax_column(statement, int(code), message):
-                    raise ReplicationError(f"the target would change a value: {message}: give it the source's type")
-    finally:
-        if connection.open:
-            query(connection, f"SET SESSION sql_mode = '{STRICT}'")
-    return met
+def changed_value(statement: RowStatement, warnings: Iterable[tuple[bytes, bytes, bytes]]) -> str | None:
+    """The warning about a value that strict mode would have refused with reason; None if there is none."""
+    messages = [
+        text.decode(errors="replace")
+        for level, code, text in warnings
+        if level != b"Note"
+        and int(code) in _OF_COLUMNS
+        and not is_of_generated_column(statement, int(code), text.decode(errors="replace"))
+    ]
+    # Each error value gives one. By its name alone, a member that the column lacks would pass, too.
+    if len(messages) <= len(statement.enum_errors):
+        return None
+    enums = {name for _, name in statement.enum_errors}
+    others = (each for each in messages if (match := _COLUMN.search(each)) is None or match[1] not in enums)
+    return next(others, messages[-1])

@@ -13,7 +13,6 @@ from pymysql.constants import CLIENT
 
 from corral.mysql.binlog.events import Change
 from corral.mysql.binlog.rows import ABSENT
-from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import ConflictError, ReplicationError
 from corral.mysql.findings import raise_for_errors
 from corral.mysql.schema.definitions import show_create_table
@@ -28,7 +27,7 @@ from corral.mysql.sinks.database.checkpoints import CheckpointStore, PendingChan
 from corral.mysql.sinks.database.conflicts import Conflicts
 from corral.mysql.sinks.database.prepared_tables import check_prepared_table
 from corral.mysql.sinks.database.row_statements import RowChange, RowStatement, RowWriter, merged
-from corral.mysql.sinks.database.strict_mode import LAX, STRICT
+from corral.mysql.sinks.database.strict_mode import LAX, prepare_session
 from corral.mysql.sinks.database.triggers import VARIABLE, check_triggers
 from corral.mysql.sinks.database.writers import Unit, Writers
 from corral.mysql.source.database import TableReader
@@ -150,12 +149,13 @@ class Target:
         connection = connect(self._address, client_flag=CLIENT.FOUND_ROWS | CLIENT.MULTI_STATEMENTS)
         query(
             connection,
-            f"SET SESSION time_zone = '+00:00', sql_mode = '{STRICT}', innodb_lock_wait_timeout = {_LOCK_WAIT_S},"
+            f"SET SESSION time_zone = '+00:00', innodb_lock_wait_timeout = {_LOCK_WAIT_S},"
             " foreign_key_checks = 1, character_set_results = NULL, sql_safe_updates = 0, sql_auto_is_null = 0,"
             f" sql_quote_show_create = 1, {VARIABLE} = 1"
             # The source has judged the rows, and may have done so without its checks.
             " /*M!100201 , check_constraint_checks = 0 */",
         )
+        prepare_session(connection)
         # The library does not ask for it.
         connection.max_allowed_packet = int(query(connection, "SELECT @@max_allowed_packet")[0][0])
         return connection
@@ -293,13 +293,11 @@ class Target:
             # Then no lock tells that another transaction deletes the parent, and this row with it.
             self._needs_order = True
         if event.change is Change.INSERT:
-            self._set_mode(writer.has_enum_error(event.rows))
             self._add_changes(writer.insert(event.rows), [RowChange(writer, None, row) for row in event.rows])
         elif event.change is Change.DELETE:
             for row in event.rows:
                 self._add_changes(writer.delete(row), [RowChange(writer, row, None)], merges=not is_parent)
         else:
-            self._set_mode(writer.has_enum_error([after for _, after in event.rows]))
             for before, after in event.rows:
                 statement = writer.update(before, after)
                 if statement is not None:
@@ -320,7 +318,6 @@ class Target:
         A changed row is inserted if it is missing: the copy leaves it out, because it may have read it before.
         """
         writer = self.writer(event.table, name)
-        self._set_mode(writer.has_enum_error([after for _, after in event.images]))
         cascades = event.checks_foreign_keys and not event.logs_cascades
         for before, after in event.images:
             # Parents are copied first, but a table may refer to itself. Only deleting has effects on other rows.
@@ -341,7 +338,6 @@ class Target:
         keeps_existing = may_exist or self._writers_at_once is None
         writer = self.writer(source, name)
         self._set(b"foreign_key_checks", b"0")
-        self._set_mode(writer.has_enum_error(rows))
         for start in range(0, len(rows), _COPIED_TOGETHER):
             self._add(writer.insert(rows[start : start + _COPIED_TOGETHER], keeps_existing=keeps_existing))
 
@@ -353,10 +349,6 @@ class Target:
             statement.counts = not writer.has_key
         else:
             statement = writer.upsert(row)
-            if writer.has_enum_error([row]):
-                # Nobody has compared the types of the two sides, so only these columns are excused from strict mode.
-                enums = {column.name for column in writer.target.columns if column.kind is Kind.ENUM}
-                statement.lax_columns |= enums
         self._add(statement)
 
     def delete_all(self, name: TableName) -> None:
@@ -364,10 +356,6 @@ class Target:
         self._set(b"foreign_key_checks", b"0")
         self._needs_order = True
         self._add(f"DELETE FROM {quoted(*name)}".encode())
-
-    def _set_mode(self, has_enum_error: bool) -> None:
-        """The strict mode finds columns that are too small."""
-        self._set(b"sql_mode", f"'{LAX if has_enum_error else STRICT}'".encode())
 
     def _set(self, name: bytes, value: bytes) -> None:
         if self._settings.get(name) != value:
@@ -382,11 +370,7 @@ class Target:
             self._queue.append(statement)
         else:
             self._queued_bytes += statement.size + len(statement.head)
-            if (
-                not isinstance(last, RowStatement)
-                or last.lax_columns != statement.lax_columns
-                or not merged(last, statement, _STATEMENT_BYTES)
-            ):
+            if not isinstance(last, RowStatement) or not merged(last, statement, _STATEMENT_BYTES):
                 self._queue.append(statement)
         if self._queued_bytes > _BATCH_BYTES:
             self._send()

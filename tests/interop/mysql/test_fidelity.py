@@ -354,6 +354,7 @@ def test_a_prepared_table_must_keep_the_values(shop: Shop) -> None:
         ("MODIFY d DECIMAL(8, 1), MODIFY at DATE, MODIFY e ENUM('b', 'a')", 3),
         ("MODIFY n INT UNSIGNED FIRST", 1),
         ("MODIFY n DECIMAL(20)", 1),
+        ("MODIFY v CHAR(9)", 1),
     ):
         shop.at_target(f"CREATE OR REPLACE TABLE @@.t ({columns})", f"ALTER TABLE @@.t {change}")
         assert sum(finding.is_error for finding in check_task(shop.task().settings)) == count, change

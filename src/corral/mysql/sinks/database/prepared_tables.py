@@ -99,7 +99,11 @@ def _check_cascades(source: Source, target: Any, selection: Selection, name: Tab
 
 
 def _keeps(ours: TableColumn, theirs: TableColumn) -> bool:
-    """Strict mode refuses what is too large, but rounds fractions."""
+    """Strict mode refuses what is too large, but rounds fractions. CHAR drops trailing spaces; BINARY adds zeros."""
+    if theirs.data_type == "char" and ours.kind is Kind.STRING and ours.data_type != "char" and not ours.binary_size:
+        return False
+    if theirs.data_type == "binary" and theirs.full_type not in (ours.full_type, f"binary({ours.binary_size})"):
+        return False
     if theirs.kind is not ours.kind and theirs.kind not in _WIDER.get(ours.kind, ()):
         return False
     return theirs.kind is Kind.STRING or _scale(theirs) >= _scale(ours)

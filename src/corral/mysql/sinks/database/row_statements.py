@@ -151,9 +151,9 @@ class RowWriter:
         self._key = [by_name[name] for name in target.key if name in by_name]
         if len(self._key) < len(target.key):
             self._key = []
-        # IF gives back an integer as it is, and an ENUM only as text.
+        # IF gives back an integer as it is, but not the error value of an ENUM, which a key rarely has.
         ranks = {Kind.INTEGER: 0, Kind.JSON: 2, Kind.ENUM: 3}
-        written = sorted(self._fields, key=lambda each: ranks.get(each.column.kind, 1))
+        written = sorted(self._fields, key=lambda each: (ranks.get(each.column.kind, 1), each not in self._key))
         first = written[0].name if written else self._constants[0][0]
         is_same = b" AND ".join(map(_is_inserted, self._key)) or first + b" <> " + first
         checked = b"(%s OR %s)" % (is_same, _RAISE_COLLISION)
@@ -163,6 +163,9 @@ class RowWriter:
             # In MySQL 5.7, IF drops the types inside JSON. The second path finds nothing, which gives NULL.
             path = b"IF(%s AND %s IS NOT NULL, '$[0]', '$[1]')" % (checked, first)
             unchanged = b"JSON_EXTRACT(JSON_ARRAY(%s), %s)" % (first, path)
+        elif written and written[0].column.kind is Kind.ENUM:
+            # As text, the error value would become the member ''.
+            unchanged = b"IF(%s, %s + 0, %s + 0)" % (checked, first, first)
         self._keep = b" ON DUPLICATE KEY UPDATE %s = %s" % (first, unchanged)
         self._overwrite = self._keep + b"".join(b", %s = VALUES(%s)" % (each.name, each.name) for each in written)
 

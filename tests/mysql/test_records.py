@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import struct
+import time
 from datetime import timedelta
 from decimal import Decimal
 
@@ -13,8 +14,8 @@ from corral.mysql.binlog.events import Change, Header, Rows, Transaction
 from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.binlog.tables import Column, Kind, Table
 from corral.mysql.errors import ReplicationError
+from corral.mysql.pipeline.ambiguous_values import Base64Check, DatetimeCheck, TimeCheck
 from corral.mysql.pipeline.record_rows import ImageReader
-from corral.mysql.pipeline.time_units import UnitCheck
 from corral.mysql.schema.selection import TableName
 from corral.mysql.sinks.change_records import RecordEncoder
 from corral.mysql.sinks.records import tables_from_json, tables_to_json
@@ -81,22 +82,57 @@ def test_an_old_task_keeps_its_keys_or_says_that_it_cannot(caplog: pytest.LogCap
         (1, [1_728_000_000_000], "warns"),
         (1000, [157_766_400_000_000], "warns"),
         (1, [1_700_000_000_000_000, 1_700_000_000_000], "warns"),
+        # The source's column has lost its microseconds.
+        (1, [1_700_000_000_000_000, 1_700_000_000_000, 1_700_000_001_000], "milliseconds"),
     ],
 )
 def test_a_time_in_another_unit_is_noticed(
     micros: int, numbers: list[int], outcome: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    check = UnitCheck("t.c", timedelta(microseconds=micros), lambda _: False).check
+    check = DatetimeCheck("t.c", lambda _: False, timedelta(microseconds=micros))
+    for number in numbers[:-1]:
+        check(number)
     if outcome in ("silent", "warns"):
-        for number in numbers:
-            check(number)
+        check(numbers[-1])
         assert bool(caplog.text) == (outcome == "warns")
         return
     with pytest.raises(ValueError, match=f"seems to count {outcome}"):
-        check(*numbers)
+        check(numbers[-1])
     if outcome != "microseconds":
         # A person has written the row.
-        UnitCheck("t.c", timedelta(microseconds=micros), lambda _: True).check(*numbers)
+        DatetimeCheck("t.c", lambda _: True, timedelta(microseconds=micros))(numbers[-1])
+
+
+def test_a_value_that_proves_its_form_excuses_only_the_doubts_that_chance_explains() -> None:
+    datetime = DatetimeCheck("t.c", lambda _: False, timedelta(microseconds=1))
+    for check, proof, excused, refused in (
+        (datetime, 1_700_000_000_000_000, 1_700_000_000_000, int(time.time()) * 1000 + 1),
+        (Base64Check("t.c", lambda _: False), "AQI=", "0102", "0102030405060708"),
+        (TimeCheck("t.c", lambda _: False), 3600 * 10**6, 45_296_000, None),
+    ):
+        with pytest.raises(ValueError, match="seems to"):
+            check(excused)
+        for value in (None, proof, excused, proof):
+            check(value)
+        if refused:
+            with pytest.raises(ValueError, match="seems to"):
+                check(refused)
+
+
+def test_digits_that_debezium_drops_or_adds() -> None:
+    def read(kind: Kind, value: object, scale: int | None = None, name: str = "") -> object:
+        table = Table("a", "t", (Column(0, b"", kind, name="v"),), None)
+        return ImageReader(table, [{"field": "v", "name": name}], {"v": scale}).row({"v": value})[0]
+
+    assert read(Kind.DECIMAL, 9999999999999.99, 2) == Decimal("9999999999999.99")
+    with pytest.raises(ValueError, match=r"decimal\.handling\.mode=string"):
+        read(Kind.DECIMAL, 1.2345678901234568e17, 2)
+    assert read(Kind.TIME, 1001, 3, "org.apache.kafka.connect.data.Time") == "0:00:01.001000"
+    with pytest.raises(ValueError, match="lacks the microseconds"):
+        read(Kind.TIME, 1001, 6, "org.apache.kafka.connect.data.Time")
+    kept = f'"\\"{2**70}",{2**63},{2**70 + 1},0.50000000000000000000,0.1234567890123456789'
+    doubles = ",".join(str(Decimal(number)) for number in (1e100, 1e-5, -1e-10, 12345678.9))
+    assert read(Kind.JSON, f"[{kept},{doubles}]") == f"[{kept},1e+100,1e-05,-1e-10,12345678.9]"
 
 
 def test_images_in_debeziums_other_forms_are_read_by_their_schemas() -> None:

@@ -310,8 +310,9 @@ def test_topics_are_the_source_of_a_database(source: Database, schemas: bool) ->
 
         wait_until(are_same, limit_s=LIMIT_S)
 
-    name, tables = f"via{schemas:d}", ("every", "t", "heap")
+    name, tables = f"via{schemas:d}", ("every", "t", "heap", "altered")
     create = [definition("every"), "CREATE TABLE t (id INT PRIMARY KEY, v INT)", "CREATE TABLE heap (v INT)"]
+    create.append("CREATE TABLE altered (id INT PRIMARY KEY, e ENUM('a'), at DATETIME(6))")
     mode = "SET sql_mode='ALLOW_INVALID_DATES', time_zone='+00:00'"
     source.run(
         f"CREATE DATABASE {name}", f"USE {name}", mode, *create, *inserts("every"), "INSERT INTO heap VALUES (1)"
@@ -327,12 +328,21 @@ def test_topics_are_the_source_of_a_database(source: Database, schemas: bool) ->
         with writer:
             wait_until(lambda: writer.error or (writer.status and not writer.status.tables_left), limit_s=LIMIT_S)
             source.run(f"INSERT INTO {name}.t VALUES (1, 1), (2, 2)")
+            source.run(f"INSERT INTO {name}.altered VALUES (1, 'a', '2024-01-02 03:04:05')")
             wait_until(lambda: f"{name}_copy.t" in check_task(reader.settings)[0].problem, limit_s=LIMIT_S)
             source.run(f"CREATE DATABASE {name}_copy", f"USE {name}_copy", *create)
             with reader:
                 wait_for_copies()
                 source.run(
                     f"USE {name}", "UPDATE t SET id = 3 WHERE id = 1", "UPDATE t SET v = 9", "UPDATE heap SET v = 2"
+                )
+                wait_for_copies()
+                # The fields of the records stay the same, but not the numbers of members and the unit of times.
+                altered = "altered MODIFY e ENUM('new', 'a'), MODIFY at DATETIME(3)"
+                source.run(
+                    f"ALTER TABLE {name}_copy.{altered}",
+                    f"ALTER TABLE {name}.{altered}",
+                    f"INSERT INTO {name}.altered VALUES (2, 'a', '2024-01-02 03:04:05')",
                 )
                 wait_for_copies()
             source.run(
@@ -356,6 +366,10 @@ def change(after: Any, before: Any = None, op: str = "c") -> dict[str, Any]:
     return {"op": op, "before": before, "after": after}
 
 
+def debezium(value: Any) -> tuple[Any, Any]:
+    return None, change({"v": value}) | {"source": {"version": "3.7.1.Final"}}
+
+
 FOREIGN_RECORDS = {
     # The target's columns, keys and values of records, and the rows afterwards or the reason to stop.
     "letter_case": ("K CHAR PRIMARY KEY", [({"k": "A"}, change({"k": "A"})), ({"k": "a"}, None)], (("A",),)),
@@ -368,6 +382,9 @@ FOREIGN_RECORDS = {
     "floats": ("k FLOAT PRIMARY KEY", [({"k": 0.1}, change({"k": 0.1})), ({"k": 0.1}, None)], ()),
     "millis": ("v DATETIME(6)", [(None, change({"v": 1_700_000_000_000}))], "seems to count milliseconds"),
     "micros": ("v DATETIME", [(None, change({"v": 1_700_000_000_000_000}))], "seems to count microseconds"),
+    "hex": ("v BLOB", [debezium("0102")], "seems to be hex"),
+    "own_base64": ("v BLOB", [(None, change({"v": "0102"}))], ((b"\xd3]6",),)),
+    "daytime": ("v TIME(3)", [debezium(45_296_000)], "would become 45.296 seconds"),
     "no_member": ("e ENUM('a')", [(None, change({"e": e})) for e in ("a", "", "a")], (("a",), ("",), ("a",))),
     "cut": ("e ENUM('a'), v CHAR", [(None, change({"e": "", "v": "ab"}))], "would change a value.*'v'"),
     "uuids": (
@@ -403,6 +420,17 @@ def test_records_of_other_producers_are_applied_or_refused(source: Database, mon
                     continue
                 wait_until(lambda: task.error or (task.status and not task.status.lag_s), limit_s=LIMIT_S)
                 assert (task.error, source.run(f"SELECT * FROM others.{table}")) == (None, expected)
+        source.run(
+            "CREATE TABLE others.lossy (k INT NOT NULL DEFAULT 1, f FLOAT, n INT DEFAULT 5,"
+            " FOREIGN KEY (k) REFERENCES others.moved (k) ON DELETE CASCADE)"
+        )
+        broker.create_topic("p.others.lossy")
+        assert [each.problem.rpartition("others.")[2] for each in check_task(reader("lossy").settings)] == [
+            "lossy.n",
+            "lossy.f",
+            "lossy",
+            "lossy",
+        ]
         hiding = [reader("nulls", hide=[f"others.nulls.{column}"]).settings for column in "Kw"]
         assert [len(check_task(settings)) for settings in hiding] == [0, 1]
         # An open transaction holds back the records after it.

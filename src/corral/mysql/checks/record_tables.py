@@ -2,33 +2,76 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from functools import partial
+from itertools import pairwise
+from typing import TYPE_CHECKING, Any, Final
 
+from corral.mysql.binlog.tables import Kind
 from corral.mysql.findings import Finding, some
+from corral.mysql.schema.definitions import column_tokens, show_create_table
 from corral.mysql.schema.selection import TableName
 from corral.mysql.schema.tables import read_schema
-from corral.mysql.sinks.topic_clients import topic_name
+from corral.mysql.servers import query
+from corral.mysql.sinks.topic_clients import has_positions, topic_name
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
     from corral.kafka.admin.cluster import TopicState
     from corral.mysql.schema.selection import Selection
+    from corral.mysql.schema.tables import TableSchema
+    from corral.mysql.settings import TaskSettings
+
+_CASCADE: Final = re.compile(r"^  CONSTRAINT .* ON (DELETE|UPDATE) (CASCADE|SET NULL)", re.MULTILINE)
 
 
 def check_record_tables(
-    selection: Selection, topics: Mapping[TableName | None, TopicState], target: Any
+    settings: TaskSettings, topics: Mapping[TableName | None, TopicState], target: Any
 ) -> Iterator[Finding]:
     """``topics`` has those that exist now, by their tables."""
+    selection = settings.selection
+    assert settings.source_topics is not None
+    schemas = {name: schema for name in topics if name and (schema := read_schema(target, selection.target(name)))}
     for pattern in selection.hidden:
         if not any(sign in pattern for sign in "*?[") and not _hides(selection, pattern, target):
             problem = f"hide: {pattern} matches no column that is copied"
             yield Finding(True, problem, "write the table as in the name of its topic, and correct hide or include")
-    divided = [selection.target(name) for name, topic in topics.items() if name and len(topic.partitions) > 1]
-    if unique := [name for name in divided if (schema := read_schema(target, name)) and len(schema.unique_keys) > 1]:
+    divided = [schema for name, schema in schemas.items() if len(topics[name].partitions) > 1]
+    if unique := [schema.name for schema in divided if len(schema.unique_keys) > 1]:
         problem = f"partitions have no common order, so the task may stop when a unique value moves in {some(unique)}"
         yield Finding(False, problem, "keep only the key of the records unique at the target")
+    if schemas and not has_positions(settings.source_topics):
+        show = partial(show_create_table, partial(query, target))
+        yield from check_debezium_tables({schema: show(schema.name) or "" for schema in schemas.values()})
+
+
+def check_debezium_tables(definitions: Mapping[TableSchema, str]) -> Iterator[Finding]:
+    """What Debezium's records lose without a trace, for tables with these results of SHOW CREATE TABLE."""
+    if defaults := [f"{each.name}.{name}" for each, text in definitions.items() for name in _defaults(each, text)]:
+        problem = f"with its default settings, Debezium writes a column's default in place of NULL in {some(defaults)}"
+        yield Finding(False, problem, "set value.converter.replace.null.with.default=false there")
+    if floats := [
+        f"{each.name}.{column.name}" for each in definitions for column in each.columns if column.kind is Kind.FLOAT
+    ]:
+        problem = f"Debezium's snapshot has only six digits of {some(floats)}"
+        yield Finding(False, problem, "compare these columns with the source")
+    if children := [each.name for each, text in definitions.items() if _CASCADE.search(text)]:
+        problem = f"before MySQL 9.6, Debezium has no records for what foreign keys change in {some(children)}"
+        yield Finding(False, problem, "change these rows by statements at the source, before their parents")
+    if keyless := [each.name for each in definitions if not each.unique_keys]:
+        problem = f"Debezium repeats records after a crash and in a new snapshot, which doubles rows of {some(keyless)}"
+        yield Finding(False, problem, "add a primary key on both sides")
+
+
+def _defaults(schema: TableSchema, definition: str) -> Iterator[str]:
+    """The columns that allow NULL and have another default."""
+    tokens = column_tokens(definition)
+    for column in schema.columns:
+        pairs = pairwise(token.word for token in tokens.get(column.name.lower(), ()))
+        if column.is_nullable and any(word == "DEFAULT" and value != "NULL" for word, value in pairs):
+            yield column.name
 
 
 def _hides(selection: Selection, pattern: str, target: Any) -> bool:

@@ -87,7 +87,7 @@ def _check_from_topics(settings: TaskSettings, topics: Topics) -> list[Finding]:
             copies = [settings.selection.target(name) for name in names]
             findings += [*_check_target(target), *_check_target_rights(settings, names, target)]
             findings += _check_triggers(copies, target)
-            findings += check_record_tables(settings.selection, listed, target)
+            findings += check_record_tables(settings, listed, target)
             if missing := [name for name in copies if read_schema(target, name) is None]:
                 problem = f"records do not define tables, and the target lacks {some(missing)}"
                 findings.append(Finding(True, problem, "create them, or exclude them"))

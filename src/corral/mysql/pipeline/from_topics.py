@@ -248,6 +248,7 @@ class _Follower:
                 raise ReplicationError(problem) from error
             log.warning("left out %s", problem)
             self._target.roll_back()
+            self._applier.end_transaction()
             self.skips = False
 
     def _take_notice(self, message: Any) -> None:
@@ -272,6 +273,7 @@ class _Follower:
         offsets = ",".join(f"{topic}:{number}:{offset}" for (topic, number), offset in sorted(self._offsets.items()))
         self._target.position = Position("", 0, offsets, json.dumps(self._topic_ids))
         self._target.commit()
+        self._applier.end_transaction()
 
 
 def _read_offsets(text: str) -> dict[TopicPartition, int]:

@@ -4,21 +4,26 @@ from __future__ import annotations
 
 import base64
 import json
+import logging
+import re
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.mysql.binlog.tables import Kind
+from corral.mysql.binlog.tables import BINARY, Kind
+from corral.mysql.checks.record_tables import check_debezium_tables
 from corral.mysql.errors import ReplicationError
+from corral.mysql.pipeline.ambiguous_values import Base64Check, DatetimeCheck, TimeCheck
 from corral.mysql.pipeline.record_rows import ImageReader, scale_of
-from corral.mysql.pipeline.time_units import UnitCheck
-from corral.mysql.servers import quoted, text_literal
+from corral.mysql.schema.definitions import show_create_table
+from corral.mysql.servers import quoted
 from corral.mysql.sinks.json_columns import time_unit
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
     from corral.mysql.binlog.rows import Row
+    from corral.mysql.binlog.tables import Column
     from corral.mysql.schema.selection import Selection, TableName
     from corral.mysql.sinks.database.row_statements import RowWriter
     from corral.mysql.sinks.database.target import Target
@@ -27,6 +32,11 @@ if TYPE_CHECKING:
 _UNAVAILABLE: Final = "__debezium_unavailable_value"
 _PLACEHOLDERS: Final = (_UNAVAILABLE, base64.b64encode(_UNAVAILABLE.encode()).decode())
 """What Debezium writes for a TEXT or BLOB that the binlog lacks."""
+_DEBEZIUM_VERSION: Final = re.compile(r"[\d.]+[.-][A-Z]")
+"""As 3.7.1.Final. Corral's versions have no capitals."""
+_NEXT_NUMBER: Final = re.compile(r" AUTO_INCREMENT=\d+")
+
+log = logging.getLogger("corral.replicator")
 
 
 class RecordApplier:
@@ -37,8 +47,16 @@ class RecordApplier:
         self._target = target
         self._tables = tables
         self._selection = selection
-        self._readers: dict[tuple[object, ...], tuple[ImageReader, tuple[str, ...]]] = {}
-        """For each form of records, with the target's columns for their key."""
+        self._readers: dict[TableName, dict[tuple[object, ...], tuple[ImageReader, tuple[str, ...]]]] = {}
+        """For each table of the target and each form of records, with the target's columns for their key."""
+        self._definitions: dict[TableName, str] = {}
+        """For which the readers were made."""
+        self._locked: set[TableName] = set()
+        self._warned: set[TableName] = set()
+
+    def end_transaction(self) -> None:
+        """Note that the target has committed or rolled back, so that others can alter its tables."""
+        self._locked.clear()
 
     def apply(self, name: TableName, key: bytes | None, value: bytes | None, *, is_ordered: bool) -> None:
         """Queue the change of a record. ``is_ordered`` tells that no other partition has rows for its target table.
@@ -47,6 +65,8 @@ class RecordApplier:
         """
         target, identity = self._selection.target(name), _key_fields(key)
         self._target.refuse_triggers(target, lambda other: bool(self._selection.sources(other)))
+        if target not in self._locked:
+            self._lock_definition(name, target)
         if value is None:
             # After compaction, the tombstone may be all that is left of a delete.
             image, schema = ({}, {}) if key is None else _unwrapped(key)
@@ -56,6 +76,7 @@ class RecordApplier:
         envelope, schema = _unwrapped(value)
         operation, before, after = (envelope.get(field) for field in ("op", "before", "after"))
         schema = next((field for field in schema.get("fields", ()) if field["field"] == "after"), {})
+        read = partial(self._read, name, identity, schema=schema, is_debezium=_is_debezium(envelope))
         if operation == "t" and is_ordered:
             self._target.delete_all(target)
         elif operation == "t":
@@ -63,41 +84,70 @@ class RecordApplier:
                 f"a truncate has no order among the other partitions or topics that go to {target}: correct it by hand"
             )
         elif operation == "d" and isinstance(before, dict):
-            self._target.put(*self._read(name, identity, before, schema), is_deleted=True)
+            self._target.put(*read(before), is_deleted=True)
         elif operation in ("c", "r", "u") and isinstance(after, dict):
             _refuse_placeholders(after)
-            writer, row = self._read(name, identity, after, schema)
+            writer, row = read(after)
             if isinstance(before, dict):
-                old_writer, old = self._read(name, identity, before, schema)
+                old_writer, old = read(before)
                 if not old_writer.has_key or old_writer.key(old) != writer.key(row):
                     self._target.put(old_writer, old, is_deleted=True)
             self._target.put(writer, row, is_deleted=False)
         else:
             raise ValueError("it is not a change record with op, before and after")
 
+    def _lock_definition(self, name: TableName, target: TableName) -> None:
+        """Keep ALTER TABLE out until the commit. Readers have the units, digits and members of the columns."""
+        if self._target.schema(target) is None:
+            raise _lacks(name, target)
+        if not self._locked:
+            self._target.begin_rows()
+        self._target.query(f"SELECT 1 FROM {quoted(*target)} LIMIT 0")
+        self._locked.add(target)
+        definition = _NEXT_NUMBER.sub("", show_create_table(self._target.query, target) or "")
+        if self._definitions.get(target) != definition:
+            self._definitions[target], self._readers[target] = definition, {}
+
     def _read(
-        self, name: TableName, identity: tuple[str, ...], image: dict[str, Any], schema: dict[str, Any]
+        self,
+        name: TableName,
+        identity: tuple[str, ...],
+        image: dict[str, Any],
+        schema: dict[str, Any],
+        *,
+        is_debezium: bool = False,
     ) -> tuple[RowWriter, Row]:
         fields = schema.get("fields", ())
         if any(image.get(field) is None for field in identity):
             identity = ()
         named = [f"{each['name']}{each.get('parameters')}" for each in fields if "name" in each]
-        form = (name, identity, *image, *named)
-        if form not in self._readers:
-            self._readers[form] = self._reader(name, identity, list(image), fields)
-        reader, key = self._readers[form]
-        return self._target.writer(reader.table, self._selection.target(name), key), reader.row(image)
+        texts = [each["field"] for each in fields if each.get("type") == "string"] if is_debezium else None
+        form, target = (name, identity, str(texts), *image, *named), self._selection.target(name)
+        readers = self._readers[target]
+        if form not in readers:
+            readers[form] = self._reader(name, identity, list(image), fields, is_debezium=is_debezium)
+        reader, key = readers[form]
+        return self._target.writer(reader.table, target, key), reader.row(image)
 
     def _reader(
-        self, name: TableName, identity: tuple[str, ...], fields: list[str], schemas: Sequence[Mapping[str, Any]]
+        self,
+        name: TableName,
+        identity: tuple[str, ...],
+        fields: list[str],
+        schemas: Sequence[Mapping[str, Any]],
+        *,
+        is_debezium: bool,
     ) -> tuple[ImageReader, tuple[str, ...]]:
         """What reads these fields for the columns of the target, and the columns that take the key."""
         target, names = self._selection.target(name), self._selection.column_names(name)
-        # Other fields than before: a person may just have altered the table.
         self._target.forget_schemas()
         schema = self._tables.schema(target)
         if schema is None:
-            raise ReplicationError(f"the target has no table {target}: create it, or exclude {name}")
+            raise _lacks(name, target)
+        if is_debezium and target not in self._warned:
+            self._warned.add(target)
+            for finding in check_debezium_tables({schema: self._definitions[target]}):
+                log.warning("%s: %s", finding.problem, finding.remedy)
         table = self._tables.reader(schema, with_generated=True).table
         # Names of columns ignore case.
         known = {str(column.name).lower(): column for column in table.columns}
@@ -117,13 +167,11 @@ class RecordApplier:
         labels = {field: field if field.lower() in names else str(columns[field].name) for field in fields}
         scales = {column.name: scale_of(column) for column in schema.columns}
         labelled = tuple(replace(columns[field], name=labels[field]) for field in fields)
-        named = {each["field"] for each in schemas if "name" in each}
+        explicit = {each["field"] for each in schemas if "name" in each or each.get("type") == "bytes"}
         checks = {
-            labels[field]: UnitCheck(
-                f"{target}.{column.name}", time_unit(column), partial(self._has_value, target, str(column.name))
-            ).check
+            labels[field]: check
             for field, column in columns.items()
-            if column.kind is Kind.DATETIME and field not in named
+            if field not in explicit and (check := self._check(target, column, is_debezium=is_debezium))
         }
         reader = ImageReader(
             replace(table, schema=name.schema, name=name.table, columns=labelled),
@@ -133,10 +181,30 @@ class RecordApplier:
         )
         return reader, key
 
-    def _has_value(self, table: TableName, column: str, value: str) -> bool:
-        return bool(
-            self._target.query(f"SELECT 1 FROM {quoted(*table)} WHERE {quoted(column)} = {text_literal(value)} LIMIT 1")
-        )
+    def _check(self, table: TableName, column: Column, *, is_debezium: bool) -> Callable[[object], None] | None:
+        """What judges the values of a field whose form no schema tells. Only Debezium has a choice of forms."""
+
+        def has_row(condition: str) -> bool:
+            where = condition.format(quoted(str(column.name)))
+            return bool(self._target.query(f"SELECT 1 FROM {quoted(*table)} WHERE {where} LIMIT 1"))
+
+        label = f"{table}.{column.name}"
+        if column.kind is Kind.DATETIME:
+            return DatetimeCheck(label, has_row, time_unit(column))
+        if is_debezium and column.kind is Kind.TIME:
+            return TimeCheck(label, has_row)
+        if is_debezium and column.kind is Kind.STRING and column.collation == BINARY:
+            return Base64Check(label, has_row)
+        return None
+
+
+def _lacks(name: TableName, target: TableName) -> ReplicationError:
+    return ReplicationError(f"the target has no table {target}: create it, or exclude {name}")
+
+
+def _is_debezium(envelope: dict[str, Any]) -> bool:
+    source = envelope.get("source")
+    return isinstance(source, dict) and bool(_DEBEZIUM_VERSION.match(str(source.get("version"))))
 
 
 def _key_fields(key: bytes | None) -> tuple[str, ...]:

@@ -30,6 +30,18 @@ _UNITS: Final = {
     **dict.fromkeys((f"{_CONNECT}.Date", "io.debezium.time.Date"), timedelta(days=1)),
 }
 """By the name of a field's schema."""
+_CUT_TO_MILLIS: Final = (f"{_CONNECT}.Timestamp", f"{_CONNECT}.Time")
+_EXACT_IN_DOUBLE: Final = 10**15
+"""No two whole numbers below this have the same double, wherever their point is."""
+_LONG_DIGITS: Final = re.compile(r"[\d.]{18}")
+_STRING_OR_NUMBER: Final = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"|(-?\d+(?:\.\d+)?(?:[eE][-+]?\d+)?)')
+_SETTINGS: Final = {
+    Kind.DECIMAL: "decimal.handling.mode=string, or precise with schemas",
+    Kind.INTEGER: "its default bigint.unsigned.handling.mode, or schemas",
+    Kind.STRING: "its default binary.handling.mode",
+    **dict.fromkeys((Kind.DATE, Kind.TIME, Kind.DATETIME), "its default time.precision.mode"),
+}
+"""With which Debezium writes values that can be read exactly."""
 
 
 class ImageReader:
@@ -40,11 +52,11 @@ class ImageReader:
         table: Table,
         fields: Sequence[Mapping[str, Any]],
         scales: Mapping[str, int | None] | None = None,
-        checks: Mapping[str, Callable[[int], None]] | None = None,
+        checks: Mapping[str, Callable[[object], None]] | None = None,
     ) -> None:
         """``table`` has the target's column for each field, and ``fields`` their schemas, if records carry them.
 
-        ``scales`` has :func:`scale_of` for each field. ``checks`` judge the numbers in some columns.
+        ``scales`` has :func:`scale_of` for each field. ``checks`` judge the values of some fields.
         """
         columns = tuple(
             replace(column, collation=_UTF8MB4) if column.kind is Kind.STRING and column.collation != BINARY else column
@@ -52,6 +64,12 @@ class ImageReader:
         )
         self.table = replace(table, columns=columns, primary_key=None)
         schemas = {field["field"]: field for field in fields}
+        for name, scale in (scales or {}).items():
+            if (scale or 0) > 3 and schemas.get(name, {}).get("name") in _CUT_TO_MILLIS:
+                raise ValueError(
+                    f"the field {name} lacks the microseconds: use Debezium's default time.precision.mode, or give the"
+                    " column at the target three digits"
+                )
         self._checks = [
             (index, checks[str(each.name)]) for index, each in enumerate(columns) if checks and each.name in checks
         ]
@@ -65,14 +83,17 @@ class ImageReader:
         if self._checks:
             fields = list(image.values())
             for index, check in self._checks:
-                if isinstance(fields[index], int):
-                    check(fields[index])
+                check(fields[index])
         values = []
         for read, (name, value) in zip(self._readers, image.items(), strict=True):
             try:
                 values.append(None if value is None else read(value))
             except (ValueError, TypeError, AttributeError, LookupError, ArithmeticError, struct.error) as error:
-                raise ValueError(f"{value!r:.100} does not fit the type of the column {name} at the target") from error
+                setting = _SETTINGS.get(self.table.columns[len(values)].kind)
+                raise ValueError(
+                    f"{value!r:.100} does not fit the type of the column {name} at the target: give it the source's"
+                    f" type{f'. Debezium needs {setting}' if setting else ''}"
+                ) from error
         return tuple(values)
 
 
@@ -92,7 +113,8 @@ def _unrounded(read: Callable[[Any], Any], scale: int | None) -> Callable[[Any],
     def read_exactly(field: Any) -> Any:
         value = read(field)
         text = f"{value:f}" if isinstance(value, Decimal) else value
-        if len(text.partition(".")[2].rstrip("0")) > scale:
+        may_be_rounded = isinstance(field, float) and not abs(field) * 10**scale < _EXACT_IN_DOUBLE
+        if may_be_rounded or len(text.partition(".")[2].rstrip("0")) > scale:
             raise ValueError(field)
         return value
 
@@ -148,6 +170,20 @@ def _timestamp(value: str) -> str:
     return "0000-00-00 00:00:00" if moment == EPOCH else moment.isoformat(" ")
 
 
+def _json(value: str) -> str:
+    """Debezium writes the large and small doubles in JSON with all their digits, which a server reads inexactly."""
+    return _STRING_OR_NUMBER.sub(_shortest, value.strip()) if _LONG_DIGITS.search(value) else value.strip()
+
+
+def _shortest(match: re.Match[str]) -> str:
+    text = match[1]
+    if not text or not _LONG_DIGITS.search(text) or Decimal(text) != Decimal(float(text)):
+        return match[0]
+    is_integer = "." not in text and -(2**63) <= Decimal(text) < 2**64
+    is_decimal = "." in text and text.endswith("0") and "e" not in text.lower()
+    return text if is_integer or is_decimal else repr(float(text))
+
+
 _READERS: Final[dict[Kind, Callable[[Any], Any]]] = {
     **dict.fromkeys((Kind.INTEGER, Kind.YEAR), _integer),
     # Records have its shortest decimal, which a server does not find equal to the FLOAT.
@@ -156,7 +192,7 @@ _READERS: Final[dict[Kind, Callable[[Any], Any]]] = {
     Kind.DECIMAL: lambda value: Decimal(str(value)),
     Kind.BITS: lambda value: int(value) if isinstance(value, bool) else int.from_bytes(_bytes(value), "little"),
     Kind.TIMESTAMP: _timestamp,
-    Kind.JSON: str.strip,
+    Kind.JSON: _json,
     Kind.GEOMETRY: lambda value: (value["srid"] or 0).to_bytes(4, "little") + _bytes(value["wkb"]),
     Kind.VECTOR: lambda value: struct.pack(f"<{len(value)}f", *value),
 }

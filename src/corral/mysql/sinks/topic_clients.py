@@ -114,6 +114,14 @@ def check_notices(topics: Topics) -> Iterator[Finding]:
         yield Finding(True, problem, "give it the ACL Read for this topic, even if it does not exist", may_pass=True)
 
 
+def has_positions(topics: Topics) -> bool:
+    """Whether a task is known to write to the prefix. Raises ConfigError and ClientError."""
+    found, _ = run_blocking(
+        _client(topics), lambda client: describe_topics(client, [positions_topic(topics.prefix)])
+    ).split()
+    return bool(found)
+
+
 def check_positions(topics: Topics) -> Iterator[Finding]:
     """Whether retention would delete the checkpoint, in a topic that somebody else has created."""
     name = positions_topic(topics.prefix)

@@ -1,0 +1,144 @@
+"""Values whose record does not tell their unit or encoding. Only their size and their characters hint at it."""
+
+from __future__ import annotations
+
+import logging
+import re
+import time
+from datetime import timedelta
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+from corral.mysql.sinks.json_columns import EPOCH
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+HasRow: TypeAlias = "Callable[[str], bool]"
+"""Whether a row of the target fulfils an SQL condition, in which ``{0}`` stands for the column."""
+
+
+def _millis(first_year: int, last_year: int) -> range:
+    start, end = EPOCH.replace(first_year), EPOCH.replace(last_year, 12, 31, 23, 59, 59, 999_000)
+    return range((start - EPOCH) // timedelta(milliseconds=1), (end - EPOCH) // timedelta(milliseconds=1) + 1)
+
+
+_POSSIBLE: Final = _millis(1, 9999)
+_USUAL: Final = _millis(1840, 2100)
+_FOREVER: Final = _millis(9999, 9999)
+_DAYS: Final = range(366, 100_000)
+"""What a DATE from 1971 on has."""
+_HOUR_MS: Final = 3600 * 1000
+_HOUR_US: Final = 1000 * _HOUR_MS
+_RECENT_MS: Final = 30 * 24 * _HOUR_MS
+_HEX: Final = re.compile(r"([0-9a-f]{2})+")
+_LONG_HEX: Final = 16
+"""Of random base64 with this length, one in four billion has only the characters of hex."""
+_TYPE_REMEDY: Final = "give the column the source's type, or let the producer write schemas"
+_MODE_REMEDY: Final = "let Debezium write schemas, or use its default time.precision.mode"
+_BY_HAND: Final = "is right, write the row by hand, and start the task"
+
+log = logging.getLogger("corral.replicator")
+
+
+class _Check:
+    """Judges the values for one column of the target."""
+
+    def __init__(self, column: str, has_row: HasRow) -> None:
+        self._column = column
+        self._has_row = has_row
+        self._is_proven = False
+        """Whether a value was possible only in the expected form. The producer can change its form at any time."""
+        self._is_confirmed = False
+        """Whether the target had a doubtful value before the task wrote it."""
+        self._has_warned = False
+
+    def _confirm(self, condition: str) -> bool:
+        self._is_confirmed = self._is_confirmed or self._has_row(condition)
+        return self._is_confirmed
+
+    def _warn(self, number: int, shown: str, remedy: str) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            log.warning(
+                "%s for %s is read as %s. If the source has another time, %s", number, self._column, shown, remedy
+            )
+
+
+class DatetimeCheck(_Check):
+    """Without schemas, the precision of the target's column is taken for the source's."""
+
+    def __init__(self, column: str, has_row: HasRow, unit: timedelta) -> None:
+        super().__init__(column, has_row)
+        self._unit = unit
+        self._counts_micros = unit.microseconds == 1
+        self._excused: int | None = None
+        """The unlikely number since the last proof. A second one is no coincidence."""
+
+    def __call__(self, number: object) -> None:
+        """Raises ValueError if the number almost surely has another unit, and warns if it may have one."""
+        if not isinstance(number, int):
+            return
+        if number not in _POSSIBLE:
+            if not self._counts_micros:
+                raise ValueError(f"{number} for {self._column} seems to count microseconds: {_TYPE_REMEDY}")
+            self._is_proven, self._excused = True, None
+        elif self._is_unlikely(number):
+            shown = self._shown(number)
+            is_recent = abs(number - time.time() * 1000) < _RECENT_MS
+            if self._is_proven and self._excused in (None, number) and not is_recent:
+                self._excused = number
+            elif not self._confirm(f"{{0}} = '{shown}'"):
+                raise ValueError(
+                    f"{number} for {self._column} seems to count {'days' if number in _DAYS else 'milliseconds'}, and"
+                    f" would become {shown}: {_TYPE_REMEDY}. If that time {_BY_HAND}"
+                )
+            self._warn(number, shown, _TYPE_REMEDY)
+        elif number and not (self._is_proven if self._counts_micros else number in _USUAL or number in _FOREVER):
+            self._warn(number, self._shown(number), _TYPE_REMEDY)
+
+    def _shown(self, number: int) -> str:
+        return (EPOCH + number * self._unit).isoformat(" ")
+
+    def _is_unlikely(self, number: int) -> bool:
+        """Whether it would be an odd time near the epoch, but is a usual one in a larger unit."""
+        if number in _DAYS:
+            return number % 1000 != 0
+        # The day of the epoch is used for times without a date.
+        is_date = abs(number) >= 24 * _HOUR_US and (number in _USUAL or number in _FOREVER)
+        return self._counts_micros and is_date and number % _HOUR_US != 0
+
+
+class TimeCheck(_Check):
+    """With ``time.precision.mode=connect``, Debezium counts the milliseconds of a day in place of microseconds."""
+
+    def __call__(self, number: object) -> None:
+        """Raises ValueError if the number seems to be a time of day in milliseconds, and warns if it may be one."""
+        if not isinstance(number, int) or not number or self._is_proven:
+            return
+        if not 0 < number < 24 * _HOUR_MS:
+            self._is_proven = True
+            return
+        shown = f"{number / 10**6} seconds"
+        is_unlikely = number >= _HOUR_MS and number % 10**6
+        if is_unlikely and not self._confirm("TIME_TO_SEC({0}) BETWEEN 3 AND 87 AND MICROSECOND({0})"):
+            raise ValueError(
+                f"{number} for {self._column} seems to count milliseconds, and would become {shown}: {_MODE_REMEDY}."
+                f" If that time {_BY_HAND}"
+            )
+        self._warn(number, shown, _MODE_REMEDY)
+
+
+class Base64Check(_Check):
+    """With ``binary.handling.mode=hex``, Debezium writes text of which half is valid base64, and the same schema."""
+
+    def __call__(self, text: object) -> None:
+        """Raises ValueError if the text seems to be hex."""
+        if not isinstance(text, str) or not text:
+            return
+        if not _HEX.fullmatch(text):
+            self._is_proven = True
+        elif (len(text) >= _LONG_HEX or not self._is_proven) and not self._confirm(f"{{0}} = FROM_BASE64('{text}')"):
+            raise ValueError(
+                f"{text!r:.100} for {self._column} seems to be hex: use Debezium's default binary.handling.mode. If"
+                f" base64 {_BY_HAND}"
+            )

@@ -22,8 +22,9 @@ from corral.mysql.pipeline import from_topics
 from corral.mysql.schema.selection import Selection, TableName
 from corral.mysql.servers import Address
 from corral.mysql.settings import TaskSettings, Topics, read_task
-from corral.mysql.sinks import topic_sink
+from corral.mysql.sinks import topic_producer
 from corral.mysql.sinks.base import Checkpoint, SinkContext
+from corral.mysql.sinks.topic_positions import TopicPositions
 from corral.mysql.sinks.topic_sink import TopicSink
 from corral.testing import Broker
 from tests.support.interop.databases import Database
@@ -317,6 +318,7 @@ def test_topics_are_the_source_of_a_database(source: Database, schemas: bool) ->
     source.run(
         f"CREATE DATABASE {name}", f"USE {name}", mode, *create, *inserts("every"), "INSERT INTO heap VALUES (1)"
     )
+    source.run(f"INSERT INTO {name}.altered VALUES (1, 'a', '2024-01-02 03:04:05')")
     # Records have null for the dates that no calendar has.
     dates = [f"c{index}" for index, kind in enumerate(COLUMNS) if kind.startswith(("DATE", "TIMESTAMP"))]
     source.run(mode, *(f"UPDATE {name}.every SET {each} = NULL WHERE {each} LIKE '%-00%'" for each in dates))
@@ -328,7 +330,6 @@ def test_topics_are_the_source_of_a_database(source: Database, schemas: bool) ->
         with writer:
             wait_until(lambda: writer.error or (writer.status and not writer.status.tables_left), limit_s=LIMIT_S)
             source.run(f"INSERT INTO {name}.t VALUES (1, 1), (2, 2)")
-            source.run(f"INSERT INTO {name}.altered VALUES (1, 'a', '2024-01-02 03:04:05')")
             wait_until(lambda: f"{name}_copy.t" in check_task(reader.settings)[0].problem, limit_s=LIMIT_S)
             source.run(f"CREATE DATABASE {name}_copy", f"USE {name}_copy", *create)
             with reader:
@@ -358,6 +359,7 @@ def test_topics_are_the_source_of_a_database(source: Database, schemas: bool) ->
                     reader.fail()
         with reader.skipping():
             wait_until(lambda: source.run(f"SELECT id FROM {name}_copy.t") == ((6,),), limit_s=LIMIT_S)
+        reader.settings = replace(reader.settings, selection=replace(reader.settings.selection, include=(f"{name}.t",)))
         with reader.starting_at(Position("", 0, f"p.{name}.t:0:999")), pytest.raises(PurgedError, match="offset 999"):
             reader.fail()
 
@@ -463,7 +465,7 @@ def test_a_task_reads_its_last_position_and_keeps_its_partitioner(monkeypatch: p
     def partition_of_a_key(name: str) -> int:
         sink = opened(name)
         sink.write(TableName("db", name), [(b"user0", b"v", None)], None)
-        monkeypatch.setattr(topic_sink, "_FULL_S", -1)
+        monkeypatch.setattr(topic_producer, "_FULL_S", -1)
         assert sink.is_full
         commit(sink, 9)
         with closing(Consumer({"bootstrap.servers": broker.address, "group.id": "test"})) as consumer:
@@ -482,14 +484,14 @@ def test_a_task_reads_its_last_position_and_keeps_its_partitioner(monkeypatch: p
         other.produce("p.positions", Position("f", 5, "").to_json().encode(), b"old")
         other.flush()
         commit(first, 2)
-        read_record = TopicSink._read_record
+        read_record = TopicPositions._read_record
 
-        def commit_late(sink: TopicSink, *arguments: Any) -> Checkpoint:
-            monkeypatch.setattr(TopicSink, "_read_record", read_record)
+        def commit_late(positions: TopicPositions, *arguments: Any) -> Checkpoint:
+            monkeypatch.setattr(TopicPositions, "_read_record", read_record)
             other.commit_transaction(LIMIT_S)
-            return read_record(sink, *arguments)
+            return read_record(positions, *arguments)
 
-        monkeypatch.setattr(TopicSink, "_read_record", commit_late)
+        monkeypatch.setattr(TopicPositions, "_read_record", commit_late)
         assert opened("a").checkpoint.position.offset == 2
         # Java's client and librdkafka put this key there.
         assert [partition_of_a_key(name) for name in ("a", "old")] == [3, 5]

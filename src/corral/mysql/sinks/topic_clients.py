@@ -11,6 +11,7 @@ from corral.kafka.admin.cluster import describe_cluster, describe_topics
 from corral.kafka.admin.configs import describe_topic_configs
 from corral.kafka.admin.offsets import list_offsets
 from corral.kafka.admin.permissions import describe_topic_operations, may_create_topic, may_write_transactions
+from corral.kafka.admin.topics import NewTopic, create_topics, wait_for_leaders
 from corral.kafka.client.blocking import run_blocking
 from corral.kafka.client.client import KafkaClient
 from corral.kafka.client.errors import ClientError
@@ -77,6 +78,33 @@ def client_properties(topics: Topics) -> ClientProperties:
 
 def _client(topics: Topics) -> KafkaClient:
     return KafkaClient(client_properties(topics), CLIENT_ID, retry_s=_CHECK_S, fail_fast=True)
+
+
+async def create_compacted(client: KafkaClient, name: str) -> None:
+    """Create a compacted topic with one partition, if it is missing."""
+    await create_topic(client, name, NewTopic(partitions=1, configs={"cleanup.policy": "compact"}))
+
+
+async def create_topic(client: KafkaClient, name: str, new: NewTopic) -> None:
+    """Create a topic, if it is missing."""
+    _, errors = (await describe_topics(client, [name])).split()
+    if errors:
+        _, errors = (await create_topics(client, {name: new})).split()
+        if errors and errors[name].code != ErrorCode.TOPIC_ALREADY_EXISTS:
+            raise errors[name].about(f"cannot create {name}")
+        await wait_for_leaders(client, {name: 1})
+
+
+async def list_partitions(client: KafkaClient, name: str) -> list[TopicPartition]:
+    """Empty if the topic does not exist."""
+    topics, _ = (await describe_topics(client, [name])).split()
+    return [partition for topic in topics.values() for partition in topic.topic_partitions]
+
+
+async def has_any_record(client: KafkaClient, name: str) -> bool:
+    """Whether a topic has ever had a record."""
+    partitions = await list_partitions(client, name)
+    return any((await list_offsets(client, partitions, LATEST)).complete().values())
 
 
 def list_source_topics(topics: Topics, selection: Selection) -> dict[TableName | None, TopicState]:

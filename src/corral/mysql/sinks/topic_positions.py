@@ -1,0 +1,185 @@
+"""What a task stores in the compacted topic ``PREFIX.positions``, in the same transactions as its records."""
+
+from __future__ import annotations
+
+import json
+import time
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Final
+
+from confluent_kafka import OFFSET_BEGINNING, KafkaError, KafkaException
+from confluent_kafka import TopicPartition as Assignment
+
+from corral.kafka.admin.offsets import list_offsets
+from corral.kafka.client.blocking import run_blocking
+from corral.kafka.client.client import KafkaClient
+from corral.kafka.client.librdkafka import make_consumer
+from corral.kafka.protocol.partitions import LATEST, TopicPartition
+from corral.mysql.binlog.positions import Position
+from corral.mysql.errors import UnreachableError, check_version
+from corral.mysql.schema.selection import TableName
+from corral.mysql.sinks.base import Checkpoint
+from corral.mysql.sinks.records import SentTypes, tables_from_json, tables_to_json
+from corral.mysql.sinks.topic_clients import CLIENT_ID, create_compacted, positions_topic
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from corral.kafka.client.properties import ClientProperties
+    from corral.mysql.sinks.topic_producer import TopicProducer
+
+_LIMIT_S: Final = 30.0
+_VERSION: Final = 1
+"""Of what a task stores in the topic of the positions. It is in a record of its own, which older versions pass over."""
+
+
+class TopicPositions:
+    """The checkpoint of a task, the types of its last records, and the rows of prepared XA transactions."""
+
+    def __init__(self, task: str, prefix: str, producer: TopicProducer) -> None:
+        self.topic = positions_topic(prefix)
+        self._name = task
+        self._producer = producer
+        self._metadata_key = json.dumps({"task": task}).encode()
+        self._metadata: dict[str, Any] = {}
+        self._kept: dict[str, list[bytes]] = {}
+        self.sent_types: dict[TableName, SentTypes] = {}
+        """As :meth:`read` has found them."""
+
+    @property
+    def partitioner(self) -> str | None:
+        """None if the task has not stored one."""
+        return self._metadata.get("partitioner")
+
+    async def _find_end(self, client: KafkaClient) -> int:
+        """The high watermark. Creates the topic if it is missing."""
+        await create_compacted(client, self.topic)
+        (end,) = (await list_offsets(client, [TopicPartition(self.topic, 0)], LATEST)).complete().values()
+        return end
+
+    def read(self, properties: ClientProperties) -> Checkpoint:
+        """What the last runner has committed. Call it within :meth:`TopicProducer.explained`.
+
+        The end-of-partition event is not enough: it comes at the first open transaction, also at one of another task.
+        """
+        end = run_blocking(KafkaClient(properties, CLIENT_ID), self._find_end)
+        found = Checkpoint()
+        self._kept, self._metadata, self.sent_types = {}, {}, {}
+        if end == 0:
+            return found
+        required = {
+            "group.id": f"corral-replicator-{self._name}",
+            "isolation.level": "read_committed",
+            "enable.auto.commit": False,
+            "enable.partition.eof": True,
+            "auto.offset.reset": "error",
+            "error_cb": self._producer.note_error,
+        }
+        consumer = make_consumer(properties, required=required)
+        try:
+            consumer.assign([Assignment(self.topic, 0, OFFSET_BEGINNING)])
+            reached, limit = 0, time.monotonic() + _LIMIT_S
+            while reached < end:
+                if time.monotonic() > limit:
+                    raise UnreachableError(
+                        f"the topic {self.topic} can be read only up to offset {reached} of {end}: another task"
+                        " with this prefix may have left a transaction open; start that task, or wait for its timeout"
+                    )
+                message = consumer.poll(1.0)
+                if message is None:
+                    continue
+                error = message.error()
+                if error is None:
+                    found = self._read_record(message.key() or b"", message.value(), found)
+                    reached, limit = (message.offset() or 0) + 1, time.monotonic() + _LIMIT_S
+                elif error.code() == KafkaError._PARTITION_EOF:
+                    reached = message.offset() or 0
+                # The group is never joined, so the task needs no ACL for it.
+                elif not error.retriable() and error.code() != KafkaError.GROUP_AUTHORIZATION_FAILED:
+                    raise KafkaException(error)
+        finally:
+            consumer.close()
+        check_version(self._metadata.get("version", 1), _VERSION, f"the topic {self.topic}")
+        metadata = self._metadata
+        position = found.position and found.position.with_file_identity(metadata.get("binlog", ""))
+        where, temporary = metadata.get("where", {}), metadata.get("temporary", ())
+        return replace(found, position=position, patterns=metadata.get("patterns"), where=where, temporary=temporary)
+
+    def _read_record(self, key: bytes, value: bytes | None, found: Checkpoint) -> Checkpoint:
+        if key == self._name.encode():
+            return Checkpoint() if value is None else _checkpoint(value)
+        if key == self._metadata_key:
+            self._metadata = json.loads(value or b"{}")
+        elif key.startswith(self._metadata_key) and value:
+            self.sent_types[TableName(*json.loads(key[len(self._metadata_key) :]))] = SentTypes(*json.loads(value))
+        else:
+            self._read_kept(key, value)
+        return found
+
+    def store(self, reached: Checkpoint, partitioner: str) -> None:
+        """Write a checkpoint."""
+        position = reached.position
+        assert position is not None
+        checkpoint = json.loads(position.to_json()) | {"copies": tables_to_json(reached.tables)}
+        metadata: dict[str, Any] = {
+            "version": _VERSION,
+            "partitioner": partitioner,
+            "patterns": reached.patterns,
+            "binlog": position.file_identity,
+        }
+        metadata |= {"where": reached.where} if reached.where else {}
+        metadata |= {"temporary": reached.temporary} if reached.temporary else {}
+        if metadata != self._metadata:
+            self._metadata = metadata
+            self._write(self._metadata_key, json.dumps(metadata).encode())
+        self._write(self._name.encode(), json.dumps(checkpoint).encode())
+
+    def store_types(self, name: TableName, types: SentTypes) -> None:
+        """Write the types of a table's last records."""
+        self._write(self._metadata_key + json.dumps(name).encode(), json.dumps(types).encode())
+
+    def _write(self, key: bytes, value: bytes | None) -> None:
+        # Only this partition is read. Somebody else may have created the topic with more.
+        self._producer.produce(self.topic, [(key, value, None)], 0)
+
+    # Rows of prepared transactions
+
+    def _read_kept(self, key: bytes, value: bytes | None) -> None:
+        if not key.startswith(b"["):
+            return
+        task, transaction, number = json.loads(key)
+        if task != self._name:
+            return
+        rows = self._kept.setdefault(transaction, [])
+        # Compaction may have removed deleted ones, but not a part of those that are needed.
+        del rows[number:]
+        if value is not None:
+            rows.append(value)
+        if not rows:
+            del self._kept[transaction]
+
+    def keep(self, transaction: str, number: int, table: bytes, data: bytes) -> None:
+        """Store an event until its transaction is committed at the source."""
+        value = len(table).to_bytes(4, "big") + table + data
+        self._kept.setdefault(transaction, []).append(value)
+        self._write(self._kept_key(transaction, number), value)
+
+    def kept(self, transaction: str) -> Iterator[tuple[bytes, bytes]]:
+        """The events of a prepared transaction."""
+        for value in self._kept.get(transaction, ()):
+            size = int.from_bytes(value[:4], "big")
+            yield value[4 : 4 + size], value[4 + size :]
+
+    def forget(self, transaction: str) -> None:
+        """Delete the events of a prepared transaction."""
+        for number in reversed(range(len(self._kept.pop(transaction, ())))):
+            self._write(self._kept_key(transaction, number), None)
+
+    def _kept_key(self, transaction: str, number: int) -> bytes:
+        return json.dumps([self._name, transaction, number]).encode()
+
+
+def _checkpoint(data: bytes) -> Checkpoint:
+    content = json.loads(data)
+    tables = tables_from_json(content.pop("copies", {}))
+    return Checkpoint(Position.from_json(json.dumps(content)), tables)

@@ -135,6 +135,20 @@ def test_digits_that_debezium_drops_or_adds() -> None:
     assert read(Kind.JSON, f"[{kept},{doubles}]") == f"[{kept},1e+100,1e-05,-1e-10,12345678.9]"
 
 
+@pytest.mark.parametrize(
+    ("kind", "schema", "value"),
+    [
+        (Kind.FLOAT, {}, 1.2345678901234),
+        (Kind.DATE, {"name": "io.debezium.time.Timestamp"}, 1_700_000_000_000),
+        (Kind.STRING, {"type": "bytes"}, "AQI="),
+    ],
+)
+def test_a_column_that_only_the_source_has_altered(kind: Kind, schema: dict[str, str], value: object) -> None:
+    table = Table("a", "t", (Column(0, b"", kind, name="v"),), None)
+    with pytest.raises(ValueError, match="the source's type"):
+        ImageReader(table, [{"field": "v", **schema}]).row({"v": value})
+
+
 def test_images_in_debeziums_other_forms_are_read_by_their_schemas() -> None:
     columns = (
         Column(0, b"", Kind.DECIMAL, name="price"),

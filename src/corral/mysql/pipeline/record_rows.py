@@ -129,6 +129,10 @@ def _reader(column: Column, schema: Mapping[str, Any]) -> Callable[[Any], Any]:
         return lambda value: convert(f"{Decimal(f'{int.from_bytes(_bytes(value), signed=True)}E{-scale}'):f}")
     if schema.get("name", "").startswith("io.debezium.time.Nano"):
         raise ValueError(f"the field {column.name} counts nanoseconds: use Debezium's default time.precision.mode")
+    if kind is Kind.STRING and column.collation != BINARY and schema.get("type") == "bytes":
+        raise ValueError(
+            f"the field {column.name} has bytes, and its column at the target text: give it the source's type"
+        )
     if kind is Kind.STRING:
         return _bytes if column.collation == BINARY else str.encode
     if kind is Kind.INTEGER and column.unsigned and column.type == 8:
@@ -141,7 +145,8 @@ def _reader(column: Column, schema: Mapping[str, Any]) -> Callable[[Any], Any]:
         return lambda value: sum(1 << numbers[member] - 1 for member in value.split(",")) if value else 0
     if kind in (Kind.DATE, Kind.DATETIME):
         unit = _UNITS.get(schema.get("name", ""), time_unit(column))
-        return lambda value: (EPOCH + _integer(value) * unit).isoformat(" ")[: 10 if kind is Kind.DATE else None]
+        write = _date if kind is Kind.DATE else str
+        return lambda value: write(EPOCH + _integer(value) * unit)
     if kind is Kind.TIME:
         micros = _UNITS.get(schema.get("name", ""), _MICROSECOND) // _MICROSECOND
         return lambda value: _time(_integer(value) * micros)
@@ -156,6 +161,22 @@ def _integer(value: Any) -> int:
 
 def _bytes(value: str) -> bytes:
     return base64.b64decode(value, validate=True)
+
+
+def _float(value: Any) -> float:
+    """Records have its shortest decimal, which a server does not find equal to the FLOAT."""
+    number = float(value)
+    (rounded,) = struct.unpack("<f", struct.pack("<f", number))
+    # Nine digits identify each FLOAT, so this is a DOUBLE.
+    if number not in (rounded, float(f"{number:.9g}")):
+        raise ValueError(value)
+    return float(rounded)
+
+
+def _date(moment: datetime) -> str:
+    if (moment - EPOCH) % timedelta(days=1):
+        raise ValueError(moment)
+    return moment.date().isoformat()
 
 
 def _time(micros: int) -> str:
@@ -186,8 +207,7 @@ def _shortest(match: re.Match[str]) -> str:
 
 _READERS: Final[dict[Kind, Callable[[Any], Any]]] = {
     **dict.fromkeys((Kind.INTEGER, Kind.YEAR), _integer),
-    # Records have its shortest decimal, which a server does not find equal to the FLOAT.
-    Kind.FLOAT: lambda value: struct.unpack("<f", struct.pack("<f", float(value)))[0],
+    Kind.FLOAT: _float,
     Kind.DOUBLE: float,
     Kind.DECIMAL: lambda value: Decimal(str(value)),
     Kind.BITS: lambda value: int(value) if isinstance(value, bool) else int.from_bytes(_bytes(value), "little"),

@@ -102,7 +102,8 @@ class RecordApplier:
             raise _lacks(name, target)
         if not self._locked:
             self._target.begin_rows()
-        self._target.query(f"SELECT 1 FROM {quoted(*target)} LIMIT 0")
+        # A lock for reading would deadlock with a waiting ALTER TABLE at the first write.
+        self._target.query(f"SELECT 1 FROM {quoted(*target)} LIMIT 0 FOR UPDATE")
         self._locked.add(target)
         definition = _NEXT_NUMBER.sub("", show_create_table(self._target.query, target) or "")
         if self._definitions.get(target) != definition:

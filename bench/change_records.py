@@ -119,11 +119,11 @@ def _to_topics(opened: ExitStack, source: Database, broker: Broker, prefix: str)
     return opened.enter_context(_started(command, _records(opened, broker, prefix)))
 
 
-def beside_debezium(source: Database, broker: Broker, directory: Path, rows: int, rounds: int) -> Table:
+def beside_debezium(source: Database, broker: Broker, rows: int, rounds: int) -> Table:
     """The first round of each kind warms the JVM up, and does not count."""
     table = Table(("backlog", "Corral", "Debezium", "rate", "CPU for each row"))
     _create(source, *_ORDERS)
-    java = [part for part in compiled("DebeziumRecords", DEBEZIUM_JARS, directory) if part not in QUIET_JVM]
+    java = [part for part in compiled("DebeziumRecords", DEBEZIUM_JARS) if part not in QUIET_JVM]
     java[1:1] = _CONNECT_JVM
     java += [*connector_settings(source, "shop", "theirs", has_schemas=False), *_DEBEZIUM_TUNING]
     with ExitStack() as opened:
@@ -196,7 +196,7 @@ def main() -> None:
         broker = opened.enter_context(Broker(properties=_RETENTION))
         tables = []
         if "debezium" in arguments.parts:
-            tables.append(beside_debezium(source, broker, directory, arguments.rows, arguments.rounds))
+            tables.append(beside_debezium(source, broker, arguments.rows, arguments.rounds))
         if "memory" in arguments.parts:
             tables.append(memory(source, broker, directory, arguments.backlog))
     print(Section("Catching up with a backlog", "", tables).markdown())

@@ -113,4 +113,5 @@ install_program prometheus prometheus prometheus
 [[ "${1:-}" == --no-pip ]] && exit 0
 install_spark 4.1.4
 install_kerberos
+.venv/bin/python -m tests.support.interop.class_archives
 echo "peers.sh: everything is in $peers"

@@ -9,12 +9,11 @@ from typing import TYPE_CHECKING, Final
 
 import pytest
 
-from tests.support.interop import class_archives
 from tests.support.interop.kazoo_clients import ClientFactory
-from tests.support.interop.peers import APACHE_JARS, SERVERS, ApacheServer, Server, missing_peers
+from tests.support.interop.peers import SERVERS, Server, missing_peers
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator
 
     from kazoo.client import KazooClient
 
@@ -52,26 +51,11 @@ def _turn(item: pytest.Item) -> int:
     return 0 if LONG.search(f"{item.path.parent.name}/{item.path.stem}") else 1
 
 
-class ArchivingServer(ApacheServer):
-    """Writes the archive of classes that all later ones start with."""
-
-    options: Sequence[str] = ()
-
-    def archive_options(self) -> Sequence[str]:
-        return self.options
-
-
 @pytest.fixture(scope="session", autouse=True)
-def installed_peers(tmp_path_factory: pytest.TempPathFactory) -> None:
+def installed_peers() -> None:
     """Without the peers these tests cannot run: skipped on a developer's machine, failed in CI."""
     missing = missing_peers()
     if not missing:
-        with class_archives.missing(APACHE_JARS) as options:
-            if options:
-                server = ArchivingServer(tmp_path_factory.mktemp("archiving") / "data")
-                server.options = options
-                with server, ClientFactory(server.address) as clients:
-                    clients().create("/a", b"")
         return
     message = f"run tools/peers.sh first, these are missing: {', '.join(missing)}"
     if os.environ.get("CI"):

@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING, Final
 import pytest
 
 from corral.testing import Server
-from tests.support.interop.kafka_brokers import APACHE, CORRAL, JAVA, KafkaBroker, compile_java
+from tests.support.interop.java_programs import classes_of
+from tests.support.interop.kafka_brokers import APACHE, CORRAL, JAVA, KafkaBroker
 from tests.support.interop.kafka_clients import CLIENTS, Client, GroupMember, KafkaPythonClient, Record
-from tests.support.interop.peers import GO_MODULES, HERE, KAFKA_JARS, LOOPBACK, QUIET_JVM, class_path, free_port
+from tests.support.interop.peers import GO_MODULES, HERE, KAFKA_JARS, LOOPBACK, free_port, java
 from tests.support.interop.programs import declared_checks, run_checks_at
 from tests.support.waiting import wait_until
 
@@ -33,14 +34,6 @@ pytestmark = pytest.mark.timeout(300)
 def broker(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaBroker]:
     with Server() as zookeeper, KafkaBroker(request.param, zookeeper.address, tmp_path_factory.mktemp("kafka")) as one:
         yield one
-
-
-@pytest.fixture(scope="module")
-def java_classes(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Programs compiled with the client of Kafka 3.9; they also run with the newest one."""
-    classes = tmp_path_factory.mktemp("classes")
-    compile_java(KAFKA_JARS, classes, "Checks", "KafkaRecords")
-    return classes
 
 
 @pytest.fixture(params=CLIENTS)
@@ -155,8 +148,8 @@ def test_franz_go(broker: KafkaBroker, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("jars", [pytest.param(KAFKA_JARS, id="3.9"), pytest.param(NEWEST_JARS, id="newest")])
-def test_java(broker: KafkaBroker, java_classes: Path, jars: Path) -> None:
-    program = ["java", *QUIET_JVM, "-cp", class_path(jars, java_classes), "KafkaRecords"]
+def test_java(broker: KafkaBroker, jars: Path) -> None:
+    program = [*java(jars, classes_of("KafkaRecords", KAFKA_JARS)), "KafkaRecords"]
     results = run_checks_at([*program, broker.address, jars.name], print)
     assert results == dict.fromkeys(declared_checks(JAVA / "KafkaRecords.java"), "ok")
 
@@ -186,7 +179,7 @@ def test_connect(broker: KafkaBroker, tmp_path: Path) -> None:
         file = tmp_path / f"{name}.properties"
         file.write_text("".join(f"{key}={value}\n" for key, value in {"name": name, **settings}.items()))
         files.append(str(file))
-    command = ["java", *QUIET_JVM, "-cp", class_path(KAFKA_JARS), "org.apache.kafka.connect.cli.ConnectStandalone"]
+    command = [*java(KAFKA_JARS), "org.apache.kafka.connect.cli.ConnectStandalone"]
     with (tmp_path / "output").open("w") as output:
         process = subprocess.Popen([*command, *files], stdout=output, stderr=subprocess.STDOUT)
     try:

@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING, Final, Self
 import pytest
 
 from corral.testing import Server
-from tests.support.interop.kafka_brokers import CORRAL, LIMIT_S, LOGGING, compile_java
+from tests.support.interop.java_programs import compiled
+from tests.support.interop.kafka_brokers import CORRAL, LIMIT_S, LOGGING
 from tests.support.interop.kafka_cluster import KafkaCluster
 from tests.support.interop.kafka_load import everything
-from tests.support.interop.peers import KAFKA_JARS, QUIET_JVM, class_path
+from tests.support.interop.peers import KAFKA_JARS, java
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -32,7 +33,7 @@ pytestmark = pytest.mark.timeout(300)
 
 def program(name: str, *arguments: str) -> Generator[str]:
     """Run a program in a JVM of its own. Returns what it prints, line by line; it must succeed."""
-    command = ["java", *QUIET_JVM, LOGGING, "-cp", class_path(KAFKA_JARS), PACKAGE + name, *arguments]
+    command = [*java(KAFKA_JARS), LOGGING, PACKAGE + name, *arguments]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         try:
@@ -86,8 +87,8 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaCluster]:
 
 
 @pytest.fixture
-def tools(cluster: KafkaCluster, tmp_path: Path) -> Iterator[Tools]:
-    with Tools([*compile_java(KAFKA_JARS, tmp_path, "KafkaTools"), "KafkaTools"], cluster.addresses) as tools:
+def tools(cluster: KafkaCluster) -> Iterator[Tools]:
+    with Tools(compiled("KafkaTools", KAFKA_JARS), cluster.addresses) as tools:
         yield tools
 
 

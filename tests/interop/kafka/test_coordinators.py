@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import pytest
 
 from corral.testing import Cluster
-from tests.support.interop.kafka_brokers import JAVA, compile_java
+from tests.support.interop.java_programs import compiled
+from tests.support.interop.kafka_brokers import JAVA
 from tests.support.interop.peers import KAFKA_JARS
 from tests.support.interop.programs import declared_checks, run_checks_at
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 NEWEST_JARS: Final = KAFKA_JARS.with_name("kafka-4")
 
@@ -23,8 +21,8 @@ pytestmark = pytest.mark.timeout(300)
     ("name", "arguments"),
     [("KafkaTransactions", ()), ("KafkaGroups", ("consumer",)), ("KafkaShares", ())],
 )
-def test_java_clients_on_three_brokers(tmp_path: Path, name: str, arguments: tuple[str, ...]) -> None:
-    program = [*compile_java(NEWEST_JARS, tmp_path, "Checks", name), name]
+def test_java_clients_on_three_brokers(name: str, arguments: tuple[str, ...]) -> None:
+    program = compiled(name, NEWEST_JARS)
     with Cluster(brokers=3, group_initial_rebalance_delay_ms=0) as cluster:
 
         def replace_all(_: str) -> None:

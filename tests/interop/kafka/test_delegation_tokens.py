@@ -22,7 +22,8 @@ from corral.kafka.protocol.messages.security import (
 from corral.sasl.plain import PlainClient
 from corral.sasl.scram import ScramClient
 from corral.testing import Server
-from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker, compile_java
+from tests.support.interop.java_programs import compiled
+from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker
 from tests.support.interop.peers import KAFKA_JARS
 from tests.support.kafka.running_broker import KafkaConnection
 from tests.support.waiting import wait_until
@@ -152,11 +153,9 @@ def test_tokens(tmp_path: Path) -> None:
             broker.command = CORRAL
             broker.start()
             found, token = run(use, broker, token)
-            java = compile_java(KAFKA_JARS, tmp_path, "KafkaLogins")
+            java = compiled("KafkaLogins", KAFKA_JARS)
             arguments = ["TOKEN", token[0], base64.b64encode(token[1]).decode()]
-            done = subprocess.run(
-                [*java, "KafkaLogins", broker.address, *arguments], check=True, capture_output=True, timeout=120
-            )
+            done = subprocess.run([*java, broker.address, *arguments], check=True, capture_output=True, timeout=120)
             assert done.stdout == b"logged in\n"
             broker.end(signal.SIGTERM)
             broker.command = APACHE

@@ -18,7 +18,8 @@ from corral.kafka.protocol.messages.configs import (
     AlterConfigsResource,
 )
 from corral.testing import Server
-from tests.support.interop.kafka_brokers import CORRAL, LIMIT_S, KafkaBroker, compile_java
+from tests.support.interop.java_programs import compiled
+from tests.support.interop.kafka_brokers import CORRAL, LIMIT_S, KafkaBroker
 from tests.support.interop.peers import GO_MODULES, HERE, KAFKA_JARS
 from tests.support.kafka.running_broker import KafkaConnection, run, values_of
 
@@ -61,8 +62,8 @@ def with_sarama(address: str, topics: list[str], directory: Path) -> list[int]:
     return [output_of(program, address, topic, "none", COUNT)[0] for topic in topics]
 
 
-def with_java(address: str, topics: list[str], directory: Path) -> list[int]:
-    return output_of(*compile_java(KAFKA_JARS, directory, "KafkaTimes"), "KafkaTimes", address, COUNT, *topics)
+def with_java(address: str, topics: list[str], _: Path) -> list[int]:
+    return output_of(*compiled("KafkaTimes", KAFKA_JARS), address, COUNT, *topics)
 
 
 def with_librdkafka(address: str, topics: list[str], _: Path) -> list[int]:

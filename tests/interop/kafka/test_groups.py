@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Final
 import pytest
 
 from corral.testing import Server
-from tests.support.interop.kafka_brokers import APACHE, CORRAL, JAVA, KafkaBroker, compile_java
+from tests.support.interop.java_programs import compiled
+from tests.support.interop.kafka_brokers import APACHE, CORRAL, JAVA, KafkaBroker
 from tests.support.interop.peers import KAFKA_JARS
 from tests.support.interop.programs import declared_checks, run_checks_at
 
@@ -49,14 +50,10 @@ def run(command: Sequence[str], zookeeper: Server, directory: Path, program: Seq
     ],
 )
 def test_consumer_groups(zookeeper: Server, tmp_path: Path, command: Sequence[str], jars: Path, protocol: str) -> None:
-    classes = tmp_path / "classes"
-    classes.mkdir()
-    program = [*compile_java(jars, classes, "Checks", "KafkaGroups"), "KafkaGroups"]
+    program = compiled("KafkaGroups", jars)
     run(command, zookeeper, tmp_path, program, protocol)
 
 
 def test_share_groups(zookeeper: Server, tmp_path: Path) -> None:
-    classes = tmp_path / "classes"
-    classes.mkdir()
-    program = [*compile_java(NEWEST_JARS, classes, "Checks", "KafkaShares"), "KafkaShares"]
+    program = compiled("KafkaShares", NEWEST_JARS)
     run(CORRAL, zookeeper, tmp_path, program)

@@ -19,7 +19,7 @@ from kazoo.exceptions import NoNodeError
 
 from corral.testing import Ensemble
 from tests.support.interop.kazoo_clients import ClientFactory
-from tests.support.interop.peers import KAFKA_JARS, LOOPBACK, QUIET_JVM, class_path, free_port
+from tests.support.interop.peers import KAFKA_JARS, LOOPBACK, free_port, java
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 LIMIT_S: Final = 60.0
 TOPIC: Final = "orders"
 MESSAGES: Final = 4000
-JAVA: Final = ("java", *QUIET_JVM, "-cp", class_path(KAFKA_JARS))
+JAVA: Final = java(KAFKA_JARS)
 
 pytestmark = pytest.mark.timeout(300)
 

@@ -17,14 +17,14 @@ from corral.kafka.records.batch import Record, build_batch
 from corral.kafka.records.compression import Codec
 from corral.testing import Server
 from tests.support.interop.kafka_brokers import APACHE, LIMIT_S, KafkaBroker
-from tests.support.interop.peers import KAFKA_JARS, QUIET_JVM, class_path
+from tests.support.interop.peers import KAFKA_JARS, java
 from tests.support.kafka.record_batches import everything, from_producer, marker
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 TOPIC: Final = "moved"
-TOOLS: Final = ("java", *QUIET_JVM, "-cp", class_path(KAFKA_JARS))
+TOOLS: Final = java(KAFKA_JARS)
 CONFIG: Final = LogConfig(segment_bytes=30_000, index_interval_bytes=500)
 
 pytestmark = pytest.mark.timeout(300)

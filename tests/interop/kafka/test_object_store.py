@@ -14,7 +14,7 @@ from corral.kafka.tiers.marker import MARKER
 from corral.kafka.tiers.stores import open_store
 from corral.testing import Broker
 from tests.support.interop.object_store import empty_bucket
-from tests.support.interop.peers import KAFKA_JARS, QUIET_JVM, class_path
+from tests.support.interop.peers import KAFKA_JARS, java
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ def test_clients_read_from_an_object_store(tmp_path: Path, monkeypatch: pytest.M
             found += [message.value() for message in messages]
         consumer.close()
         assert found == VALUES
-        command = ["java", *QUIET_JVM, "-cp", class_path(KAFKA_JARS), "org.apache.kafka.tools.consumer.ConsoleConsumer"]
+        command = [*java(KAFKA_JARS), "org.apache.kafka.tools.consumer.ConsoleConsumer"]
         options = ["--bootstrap-server", broker.address, "--topic", "t", "--from-beginning"]
         limit = ["--max-messages", str(len(VALUES))]
         printed = subprocess.run([*command, *options, *limit], capture_output=True, check=True, timeout=120).stdout

@@ -7,11 +7,11 @@ from click.testing import CliRunner
 from corral.cli.main import corral
 from corral.testing import Broker, Server
 from tests.support.interop.kafka_brokers import LOGGING, KafkaBroker
-from tests.support.interop.peers import PEERS, QUIET_JVM, class_path
+from tests.support.interop.peers import PEERS, java
 from tests.support.move.commands import LIMIT_S, read, run, write
 from tests.support.waiting import wait_until
 
-OLDEST = ("java", *QUIET_JVM, LOGGING, "-cp", class_path(PEERS / "kafka-0.11"), "kafka.Kafka")
+OLDEST = (*java(PEERS / "kafka-0.11"), LOGGING, "kafka.Kafka")
 
 
 def command(broker, line):

@@ -35,7 +35,7 @@ from corral.system.clock import Clock
 from corral.testing import Server
 from tests.support.interop.comparable_responses import comparable
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, LIMIT_S, KafkaBroker
-from tests.support.interop.peers import KAFKA_JARS, LOOPBACK, QUIET_JVM, class_path
+from tests.support.interop.peers import KAFKA_JARS, LOOPBACK, java
 from tests.support.kafka.running_broker import KafkaConnection, fetch_request, produce_request
 
 pytestmark = pytest.mark.timeout(300)
@@ -297,7 +297,7 @@ def test_refusals_agree(peers: list[Peer]) -> None:
 
 def test_each_obeys_the_rules_of_the_other(peers: list[Peer]) -> None:
     """Rules that kafka-acls.sh gives to either broker are stored alike; rules that ours stores reach Apache's."""
-    tool = ["java", *QUIET_JVM, "-cp", class_path(KAFKA_JARS), "kafka.admin.AclCommand", "--bootstrap-server"]
+    tool = [*java(KAFKA_JARS), "kafka.admin.AclCommand", "--bootstrap-server"]
     wanted = ["--allow-principal", NOBODY, "--allow-host", STRANGER, "--operation", "Read", "--topic", "by-tool"]
     pattern = Pattern(TOPIC, "by-tool", PatternType.PREFIXED)
 

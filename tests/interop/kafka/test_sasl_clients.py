@@ -21,7 +21,8 @@ import pytest
 
 from corral.testing import Server
 from tests.support.certificates import PASSWORD, authority, write_trust
-from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker, compile_java
+from tests.support.interop.java_programs import compiled
+from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker
 from tests.support.interop.peers import GO_MODULES, HERE, KAFKA_JARS, LOOPBACK
 from tests.support.waiting import wait_until
 
@@ -140,11 +141,11 @@ def test_python_and_c(log_in: Callable[[str, str, str, str], str], broker: Kafka
     assert {case: log_in(broker.address, *case) for case in CASES} == CASES
 
 
-def test_java(broker: KafkaBroker, tmp_path: Path) -> None:
-    command = compile_java(KAFKA_JARS, tmp_path, "KafkaLogins")
+def test_java(broker: KafkaBroker) -> None:
+    command = compiled("KafkaLogins", KAFKA_JARS, f"-Dtrust={TRUST}")
     arguments = [word for case in CASES for word in case]
     done = subprocess.run(
-        [*command, f"-Dtrust={TRUST}", "KafkaLogins", broker.address, *arguments],
+        [*command, broker.address, *arguments],
         check=True,
         capture_output=True,
         text=True,

@@ -14,8 +14,9 @@ from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from corral.testing import Server
-from tests.support.interop.kafka_brokers import CORRAL, LIMIT_S, KafkaBroker, compile_java
-from tests.support.interop.peers import KAFKA_JARS
+from tests.support.interop.java_programs import classes_of
+from tests.support.interop.kafka_brokers import CORRAL, LIMIT_S, KafkaBroker
+from tests.support.interop.peers import KAFKA_JARS, java
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -77,9 +78,7 @@ class Instance:
 @pytest.mark.parametrize("protocol", ["classic", "streams"])
 def test_an_application_with_an_instance_that_is_killed(broker: KafkaBroker, tmp_path: Path, protocol: str) -> None:
     """Each word is counted once, also if another instance takes over. Then the application can be reset."""
-    classes = tmp_path / "classes"
-    classes.mkdir()
-    program = compile_java(NEWEST_JARS, classes, "KafkaWords")
+    program = java(NEWEST_JARS, classes_of("KafkaWords", NEWEST_JARS))
     admin = AdminClient({"bootstrap.servers": broker.address})
     for created in admin.create_topics([NewTopic(name, 2, 1) for name in ("lines", "counts")]).values():
         created.result(LIMIT_S)

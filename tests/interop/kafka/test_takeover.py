@@ -157,7 +157,7 @@ def move_back(servers, login, apache):
 def test_a_transactional_application_continues(tmp_path):
     nodes = formatted_nodes(tmp_path)
     servers = ",".join(node.address for node in nodes)
-    command = [*compiled("KafkaTakeover", JARS, tmp_path), servers]
+    command = [*compiled("KafkaTakeover", JARS), servers]
     with ExitStack() as stack:
         for node in nodes:
             stack.push(node)

@@ -13,14 +13,14 @@ import pytest
 
 from corral.kafka.protocol.messages.security import SaslAuthenticateRequest, SaslHandshakeRequest
 from corral.testing import Server
-from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker, compile_java
+from tests.support.interop.java_programs import compiled
+from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker
 from tests.support.interop.peers import KAFKA_JARS
 from tests.support.kafka.running_broker import KafkaConnection
 from tests.support.kafka.token_server import AUDIENCE, ISSUER, TokenServer, token, unsecured_token
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-    from pathlib import Path
 
 CLASSES: Final = "org.apache.kafka.common.security.oauthbearer"
 SETTINGS: Final = {
@@ -108,12 +108,12 @@ def test_librdkafka(broker: KafkaBroker) -> None:
     assert {name: with_librdkafka(broker.address, text) for name, text in TOKENS.items()} == EXPECTED
 
 
-def test_java(broker: KafkaBroker, tokens: TokenServer, tmp_path: Path) -> None:
-    command = compile_java(KAFKA_JARS, tmp_path, "KafkaLogins")
+def test_java(broker: KafkaBroker, tokens: TokenServer) -> None:
+    command = compiled("KafkaLogins", KAFKA_JARS)
     names = [name for name in TOKENS if name != "none"]  # its client refuses such a token itself
     arguments = [word for name in names for word in ("OAUTHBEARER", name, f"{tokens.url}/token")]
     done = subprocess.run(
-        [*command, "KafkaLogins", broker.address, *arguments], check=True, capture_output=True, text=True, timeout=240
+        [*command, broker.address, *arguments], check=True, capture_output=True, text=True, timeout=240
     )
     found = [line.replace("SaslAuthenticationException", "refused") for line in done.stdout.splitlines()]
     assert dict(zip(names, found, strict=True)) == {name: EXPECTED[name] for name in names}

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Final
 import pytest
 
 from corral.testing import Server
-from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker, compile_java
+from tests.support.interop.java_programs import compiled
+from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker
 from tests.support.interop.peers import KAFKA_JARS, LOOPBACK
 
 if TYPE_CHECKING:
@@ -93,8 +94,8 @@ def zookeeper() -> Iterator[Server]:
 
 
 @pytest.fixture(scope="module")
-def program(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
-    return [*compile_java(KAFKA_JARS, tmp_path_factory.mktemp("classes"), "KafkaTools"), "KafkaTools"]
+def program() -> list[str]:
+    return compiled("KafkaTools", KAFKA_JARS)
 
 
 def outputs(program: list[str], broker: KafkaBroker, directory: Path) -> list[str]:

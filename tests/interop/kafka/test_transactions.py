@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Final
 import pytest
 
 from corral.testing import Server
-from tests.support.interop.kafka_brokers import APACHE, CORRAL, JAVA, KafkaBroker, compile_java
+from tests.support.interop.java_programs import compiled
+from tests.support.interop.kafka_brokers import APACHE, CORRAL, JAVA, KafkaBroker
 from tests.support.interop.peers import KAFKA_JARS
 from tests.support.interop.programs import declared_checks
 
@@ -41,9 +42,7 @@ def zookeeper() -> Iterator[Server]:
 )
 def test_transactions(zookeeper: Server, tmp_path: Path, first: Sequence[str], then: Sequence[str], jars: Path) -> None:
     """The broker is replaced in the middle of a transaction; Corral's is killed when it replaces itself."""
-    classes = tmp_path / "classes"
-    classes.mkdir()
-    program = [*compile_java(jars, classes, "Checks", "KafkaTransactions"), "KafkaTransactions"]
+    program = compiled("KafkaTransactions", jars)
     results = {}
     with KafkaBroker(first, f"{zookeeper.address}{tmp_path}", tmp_path) as broker:
         errors = (tmp_path / "errors").open("w")

@@ -83,10 +83,10 @@ def tables(age: str) -> list[str]:
 
 
 @contextmanager
-def debezium(source: Database, classes: Path) -> Iterator[list[Any]]:
+def debezium(source: Database) -> Iterator[list[Any]]:
     """Its records so far: topic, key, value and headers."""
     settings = [*connector_settings(source, "c", "p", has_schemas=True), "skipped.operations=none"]
-    command = [*compiled("DebeziumRecords", DEBEZIUM_JARS, classes), *settings, "heartbeat.interval.ms=1000"]
+    command = [*compiled("DebeziumRecords", DEBEZIUM_JARS), *settings, "heartbeat.interval.ms=1000"]
     records: list[Any] = []
     with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
         reader = threading.Thread(target=lambda: [records.append(line) for line in process.stdout])
@@ -139,7 +139,7 @@ def test_records_are_debeziums(tmp_path: Path) -> None:
         task = Task(source, source, "c", include=("c",))
         topics = Topics(broker.address, "p", heartbeat_s=1, schemas=True)
         task.settings = replace(task.settings, topics=topics, truncates=True)
-        with debezium(source, tmp_path) as lines, task:
+        with debezium(source) as lines, task:
             wait_until(lambda: task.error or (lines and task.status and not task.status.tables_left), limit_s=LIMIT_S)
             source.run(
                 "USE c",
@@ -175,11 +175,11 @@ def test_records_are_debeziums(tmp_path: Path) -> None:
                 if repr(pair[0]) != repr(pair[1]) and is_comparable(path, right.get("op")):
                     found[topic.removeprefix("p.c."), path] = pair
     assert found == DIFFERENCES
-    _assert_that_connect_reads([part for each in messages for part in (each.key(), each.value()) if part], tmp_path)
+    _assert_that_connect_reads([part for each in messages for part in (each.key(), each.value()) if part])
 
 
-def _assert_that_connect_reads(lines: list[bytes], classes: Path) -> None:
-    command = compiled("ConnectRecords", DEBEZIUM_JARS, classes)
+def _assert_that_connect_reads(lines: list[bytes]) -> None:
+    command = compiled("ConnectRecords", DEBEZIUM_JARS)
     output = subprocess.run(command, input=b"\n".join(lines), stdout=subprocess.PIPE, check=True).stdout
     for line, converted in zip(lines, output.splitlines(), strict=True):
         # BIGINT UNSIGNED wraps around, as in Debezium.

@@ -29,13 +29,13 @@ def server_properties() -> dict[str, str | int]:
 
 
 @pytest.fixture(scope="module")
-def client_results(server: Server, tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
-    return run_checks(compiled("ClientChecks", APACHE_JARS, tmp_path_factory.mktemp("classes")), server)
+def client_results(server: Server) -> dict[str, str]:
+    return run_checks(compiled("ClientChecks", APACHE_JARS), server)
 
 
 @pytest.fixture(scope="module")
-def curator_results(server: Server, tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
-    return run_checks(compiled("CuratorChecks", CURATOR_JARS, tmp_path_factory.mktemp("classes")), server)
+def curator_results(server: Server) -> dict[str, str]:
+    return run_checks(compiled("CuratorChecks", CURATOR_JARS), server)
 
 
 @pytest.mark.parametrize("check", declared_checks(JAVA / "ClientChecks.java"))

@@ -10,8 +10,9 @@ import pytest
 import corral
 from corral.testing import Server
 from tests.support import kdc
-from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker, compile_java
-from tests.support.interop.peers import APACHE_JARS, HERE, KAFKA_JARS, QUIET_JVM, SERVERS, class_path, free_port
+from tests.support.interop.java_programs import compiled
+from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker
+from tests.support.interop.peers import APACHE_JARS, HERE, KAFKA_JARS, SERVERS, free_port, java
 from tests.support.zookeeper.kerberos import MODULE, section
 
 if TYPE_CHECKING:
@@ -40,8 +41,8 @@ def test_javas_shell_and_corrals_client(tmp_path: Path, kind: str) -> None:
                 client.get("/hers")
             flags = [f"-D{key}={text}" for key, text in properties.items()]
             flags += ["-Dzookeeper.sasl.client.canonicalize.hostname=false"]
-            java = ["java", *QUIET_JVM, *flags, "-cp", class_path(APACHE_JARS, HERE / "java")]
-            command = [*java, "org.apache.zookeeper.ZooKeeperMain", "-server", address, "get", "/hers"]
+            jvm = [*java(APACHE_JARS, HERE / "java"), *flags]
+            command = [*jvm, "org.apache.zookeeper.ZooKeeperMain", "-server", address, "get", "/hers"]
             done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=120)
             assert "for alice alone" in done.stdout, done.stdout + done.stderr
 
@@ -69,8 +70,7 @@ def test_both_kinds_of_broker_and_javas_client(tmp_path: Path) -> None:
             own = {"broker.id": number, **settings}
             brokers.append(KafkaBroker(command, zookeeper.address, directory, host="localhost", **own))
         with brokers[0], brokers[1]:
-            java = compile_java(KAFKA_JARS, tmp_path, "KafkaLogins")
             for broker in brokers:
-                login = [*java[:1], krb5, *java[1:], "KafkaLogins", broker.address, "GSSAPI", "alice", str(alice)]
+                login = [*compiled("KafkaLogins", KAFKA_JARS, krb5), broker.address, "GSSAPI", "alice", str(alice)]
                 done = subprocess.run(login, check=False, capture_output=True, text=True, timeout=120)
                 assert done.stdout == "logged in\n", done.stderr

@@ -110,7 +110,7 @@ def test_who_only_reads_is_served_by_a_member_that_is_cut_off(tmp_path: Path, la
 
     async def main() -> None:
         loop = asyncio.get_running_loop()
-        java = await asyncio.to_thread(compiled, "ReadOnlyChecks", APACHE_JARS, tmp_path / "classes")
+        java = await asyncio.to_thread(compiled, "ReadOnlyChecks", APACHE_JARS)
         async with mixed(tmp_path, layout, **SETTINGS) as them:
             await them.start(1, 2, 3)
             while "down" in [await them.mode(sid) for sid in them.running]:

@@ -23,7 +23,7 @@ import corral
 from corral.client import Client, Stat
 from tests.support.interop.disks import skip_without_small_disks
 from tests.support.interop.journal import COUNTER
-from tests.support.interop.load import LOCKS, WORK, Load, compile_java
+from tests.support.interop.load import LOCKS, WORK, Load
 from tests.support.interop.networks import HERE, Loopback, Namespaces, namespaces
 from tests.support.interop.peers import Apache38Server, ApacheServer, CorralServer, Server
 from tests.support.interop.real_ensemble import SETTINGS, RealEnsemble
@@ -43,14 +43,6 @@ WRITES: Final = 50
 BATCH: Final = 200
 
 pytestmark = pytest.mark.timeout(2 * SECONDS + 300)
-
-
-@pytest.fixture(scope="module")
-def classes(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Of the Java program, compiled."""
-    directory = tmp_path_factory.mktemp("classes")
-    compile_java(directory)
-    return directory
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -316,8 +308,8 @@ def check(them: RealEnsemble, load: Load) -> None:
     )
 
 
-def run(them: RealEnsemble, classes: Path, faults: Sequence[Fault]) -> None:
-    with Load(them.address, SESSION_S, classes) as load:
+def run(them: RealEnsemble, faults: Sequence[Fault]) -> None:
+    with Load(them.address, SESSION_S) as load:
         at = Disturbed(them, load, Random(SEED))
         at.writes_go_on()
         disturb(at, faults)
@@ -329,37 +321,35 @@ def run(them: RealEnsemble, classes: Path, faults: Sequence[Fault]) -> None:
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_crashes_and_pauses(tmp_path: Path, classes: Path, size: int) -> None:
+def test_crashes_and_pauses(tmp_path: Path, size: int) -> None:
     faults = [kill_leader, kill_all, pause_leader]
     faults += [pause_follower, kill_follower, pause_all] if size == 3 else [kill_minority, pause_minority]
     with RealEnsemble(tmp_path, Loopback(size)) as them:
-        run(them, classes, faults)
+        run(them, faults)
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_cut_links(tmp_path: Path, classes: Path, size: int) -> None:
+def test_cut_links(tmp_path: Path, size: int) -> None:
     faults = [unplug_leader, leader_does_not_hear, split]
     if size == 3:
         faults += [leader_is_not_heard, follower_is_not_heard, follower_is_not_heard_by_clients]
     faults += [split_without_majority] if size == 7 else [cut_one_follower_from_the_leader]
     with namespaces(size) as network, RealEnsemble(tmp_path, network) as them:
-        run(them, classes, faults)
+        run(them, faults)
 
 
-def test_full_disks(tmp_path: Path, classes: Path) -> None:
+def test_full_disks(tmp_path: Path) -> None:
     skip_without_small_disks(tmp_path)
     with RealEnsemble(tmp_path, Loopback(3), disk_mb=64 + int(SECONDS)) as them:
-        run(them, classes, [full_disk_of_a_follower, full_disk_of_the_leader, full_disks])
+        run(them, [full_disk_of_a_follower, full_disk_of_the_leader, full_disks])
 
 
 @pytest.mark.parametrize("theirs", [ApacheServer, Apache38Server])
-def test_ensemble_moves_from_apache_to_corral_and_back_under_load(
-    tmp_path: Path, classes: Path, theirs: type[Server]
-) -> None:
+def test_ensemble_moves_from_apache_to_corral_and_back_under_load(tmp_path: Path, theirs: type[Server]) -> None:
     """One member after the other, the leader last; no session ends."""
     with (
         RealEnsemble(tmp_path, Loopback(3), kind=theirs, settings=SETTINGS) as them,
-        Load(them.address, MIGRATION_SESSION_S, classes) as load,
+        Load(them.address, MIGRATION_SESSION_S) as load,
     ):
         for kind in (CorralServer, theirs):
             leader = them.leader()

@@ -12,13 +12,13 @@ import pytest
 
 from corral.client import Client, connect
 from corral.recipes import CURATOR, KAZOO, Dialect, Election, LeaderLatch, Lease, Lock, ReadWriteLock, Semaphore
+from tests.support.interop.java_programs import compiled
 from tests.support.interop.kazoo_clients import WAIT_LIMIT_S, ClientFactory
-from tests.support.interop.peers import CURATOR_JARS, HERE, QUIET_JVM, class_path
+from tests.support.interop.peers import CURATOR_JARS
 from tests.support.zookeeper.owners import check_ledger, open_ledger, own, records, until_children
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterator
-    from pathlib import Path
 
     from kazoo.client import KazooClient
 
@@ -207,8 +207,8 @@ class TestKazoo:
 class CuratorOwner:
     """A JVM that owns what it is told to, with Curator's recipes; see java/CuratorOwner.java."""
 
-    def __init__(self, address: str, classes: Path) -> None:
-        command = ["java", *QUIET_JVM, "-cp", class_path(CURATOR_JARS, classes, HERE / "java"), "CuratorOwner", address]
+    def __init__(self, address: str) -> None:
+        command = [*compiled("CuratorOwner", CURATOR_JARS), address]
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def _order(self, *words: str) -> bool:
@@ -238,11 +238,8 @@ class CuratorOwner:
 
 
 @pytest.fixture(scope="module")
-def curator(server: Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator[CuratorOwner]:
-    classes = tmp_path_factory.mktemp("classes")
-    source = str(HERE / "java" / "CuratorOwner.java")
-    subprocess.run(["javac", "-d", str(classes), "-cp", class_path(CURATOR_JARS), source], check=True)
-    owner = CuratorOwner(server.address, classes)
+def curator(server: Server) -> Iterator[CuratorOwner]:
+    owner = CuratorOwner(server.address)
     try:
         yield owner
     finally:

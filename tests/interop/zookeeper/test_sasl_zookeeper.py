@@ -20,7 +20,7 @@ from kazoo.security import make_acl
 import corral
 from corral.cli.shell.entry import shell
 from tests.support.certificates import stranger, write_pem, write_trust
-from tests.support.interop.peers import APACHE_JARS, GO_MODULES, HERE, QUIET_JVM, SERVERS, Server, class_path
+from tests.support.interop.peers import APACHE_JARS, GO_MODULES, HERE, SERVERS, Server, java
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -85,8 +85,8 @@ def test_apaches_shell(server: Server, tmp_path: Path) -> None:
         jaas = tmp_path / "client.jaas"
         jaas.write_text(f'Client {{ {MODULE} username="alice" password="{password}"; }};')
         flags = (f"-Djava.security.auth.login.config={jaas}", "-Dzookeeper.fips-mode=false")
-        java = ["java", *QUIET_JVM, *flags, "-cp", class_path(APACHE_JARS, HERE / "java")]
-        command = [*java, "org.apache.zookeeper.ZooKeeperMain", "-server", server.address, "get", "/closed"]
+        jvm = [*java(APACHE_JARS, HERE / "java"), *flags]
+        command = [*jvm, "org.apache.zookeeper.ZooKeeperMain", "-server", server.address, "get", "/closed"]
         return subprocess.run(command, check=False, capture_output=True, text=True, timeout=120).stdout
 
     assert DATA.decode() in read_closed("s3cret")

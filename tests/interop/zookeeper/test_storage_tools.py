@@ -14,7 +14,7 @@ from corral.cli.files.log import log
 from corral.cli.files.snapshot import snapshot
 from corral.zookeeper.storage.files import list_logs, list_snapshots
 from tests.support.interop.kazoo_clients import ClientFactory
-from tests.support.interop.peers import APACHE_JARS, HERE, QUIET_JVM, SERVERS, class_path
+from tests.support.interop.peers import APACHE_JARS, HERE, SERVERS, java
 from tests.support.interop.trees import SUPER_DIGEST, SUPER_USER, fill
 
 JAVA_PACKAGE: Final = "org.apache.zookeeper.server"
@@ -25,7 +25,7 @@ PRINTED_BETTER_SINCE: Final = re.compile(r" (delete|deleteContainer|multi) .*", 
 
 def apaches_tool(name: str, *arguments: str) -> str:
     """What a tool of Apache's prints."""
-    command = ["java", *QUIET_JVM, "-cp", class_path(APACHE_JARS, HERE / "java"), f"{JAVA_PACKAGE}.{name}", *arguments]
+    command = [*java(APACHE_JARS, HERE / "java"), f"{JAVA_PACKAGE}.{name}", *arguments]
     return subprocess.run(command, capture_output=True, timeout=60, check=True).stdout.decode()
 
 

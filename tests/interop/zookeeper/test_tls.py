@@ -10,13 +10,13 @@ from click.testing import CliRunner
 
 from corral.cli.certs import certs
 from corral.testing import Broker, Server
-from tests.support.interop.peers import KAFKA_JARS, QUIET_JVM, class_path
+from tests.support.interop.peers import KAFKA_JARS, java
 from tests.support.interop.zookeeper_shell import SHELL
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-KAFKA: Final = ("java", *QUIET_JVM, "-cp", class_path(KAFKA_JARS))
+KAFKA: Final = java(KAFKA_JARS)
 
 
 @pytest.fixture(scope="module")

@@ -1,44 +1,73 @@
-"""Archives of the classes that programs on the JVM load: with one, a program starts in half the time.
+"""Writes archives of the classes that Apache's servers load: with one, a JVM starts in half the time.
 
-The JVM itself writes an archive when a program ends, and finds out whether it fits: one of other jars or of another JVM
-is not used.
+``tools/peers.sh`` runs this. The JVM itself writes an archive when it ends, and finds out whether one fits: that of
+other jars or of another JVM is not used.
 """
 
 from __future__ import annotations
 
-import fcntl
-from contextlib import contextmanager
-from typing import TYPE_CHECKING
+import signal
+import tempfile
+from collections.abc import Callable, Sequence
+from pathlib import Path
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
+from confluent_kafka import Consumer, Producer
 
-NAME = "classes.jsa"
-SILENT = "-Xlog:cds*=off"
-"""What does not fit is no reason to print anything among a program's own output."""
-
-
-def options(jars: Path) -> list[str]:
-    """Of a JVM that runs a program from these jars, which must come first in its class path."""
-    archive = jars / NAME
-    if archive.exists():
-        return [f"-XX:SharedArchiveFile={archive}", SILENT]
-    return []
+from corral.testing import Server
+from tests.support.interop.kafka_brokers import APACHE, LIMIT_S, KafkaBroker
+from tests.support.interop.kazoo_clients import ClientFactory
+from tests.support.interop.kraft_broker import KraftBroker
+from tests.support.interop.peers import APACHE_JARS, CLASS_ARCHIVE, KAFKA_JARS, SILENT_ARCHIVE, ApacheServer
 
 
-@contextmanager
-def missing(jars: Path) -> Iterator[list[str]]:
-    """The options of a JVM that is to write the archive of these jars; none if it is there.
+def use_zookeeper(directory: Path, options: Sequence[str]) -> None:
+    class ArchivingServer(ApacheServer):
+        def command(self) -> Sequence[str]:
+            return _with(options, super().command())
 
-    No directory may be in the class path of that JVM, and it must end by itself or on SIGTERM.
-    """
-    archive, unfinished = jars / NAME, jars / f"{NAME}.new"
-    with (jars / f"{NAME}.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)  # processes that run tests at the same time need it only once
-        if archive.exists():
-            yield []
-            return
-        unfinished.unlink(missing_ok=True)
-        yield [f"-XX:ArchiveClassesAtExit={unfinished}", SILENT]
-        unfinished.replace(archive)
+    with ArchivingServer(directory / "data") as server, ClientFactory(server.address) as clients:
+        clients().create("/a", b"")
+
+
+def use_kafka(directory: Path, options: Sequence[str]) -> None:
+    with Server() as zookeeper:
+        _use(KafkaBroker(APACHE, zookeeper.address, directory), options)
+
+
+def use_kafka_4(directory: Path, options: Sequence[str]) -> None:
+    _use(KraftBroker(directory), options)
+
+
+def _use(broker: KafkaBroker, options: Sequence[str]) -> None:
+    broker.command = _with(options, broker.command)
+    with broker:
+        settings = {"bootstrap.servers": broker.address, "log_level": 0}
+        with Producer({**settings, "transactional.id": "a"}) as producer:
+            producer.init_transactions(LIMIT_S)
+            producer.begin_transaction()
+            producer.produce("t", b"")
+            producer.commit_transaction(LIMIT_S)
+        with Consumer({**settings, "group.id": "a", "auto.offset.reset": "earliest"}) as consumer:
+            consumer.subscribe(["t"])
+            consumer.poll(LIMIT_S)
+        broker.end(signal.SIGTERM)
+
+
+def _with(options: Sequence[str], command: Sequence[str]) -> list[str]:
+    return [command[0], *options, *command[1:]]
+
+
+def write(jars: Path, use: Callable[[Path, Sequence[str]], None]) -> None:
+    if (jars / CLASS_ARCHIVE).exists():
+        return
+    unfinished = jars / f"{CLASS_ARCHIVE}.new"
+    unfinished.unlink(missing_ok=True)
+    with tempfile.TemporaryDirectory() as directory:
+        use(Path(directory), [f"-XX:ArchiveClassesAtExit={unfinished}", SILENT_ARCHIVE])
+    unfinished.replace(jars / CLASS_ARCHIVE)
+
+
+if __name__ == "__main__":
+    write(APACHE_JARS, use_zookeeper)
+    write(KAFKA_JARS, use_kafka)
+    write(KAFKA_JARS.with_name("kafka-4"), use_kafka_4)

@@ -6,7 +6,7 @@ import subprocess
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from tests.support.interop.kafka_brokers import JAVA, LIMIT_S
-from tests.support.interop.peers import KAFKA_JARS, QUIET_JVM, class_path
+from tests.support.interop.peers import KAFKA_JARS, java
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -26,7 +26,7 @@ class Tools:
         source = directory / "KafkaTools.java"
         # Kafka 4.4 has moved the class.
         source.write_text((JAVA / source.name).read_text().replace("utils.Exit;", "utils.internals.Exit;"))
-        command = ["java", *QUIET_JVM, "-cp", class_path(JARS), str(source), "/dev/stdin"]
+        command = [*java(JARS), str(source), "/dev/stdin"]
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def __enter__(self):

@@ -9,7 +9,7 @@ import subprocess
 import sys
 from typing import TYPE_CHECKING, Final, Self
 
-from tests.support.interop.peers import HERE, KAFKA_JARS, LOOPBACK, QUIET_JVM, class_path, free_port
+from tests.support.interop.peers import HERE, KAFKA_JARS, LOOPBACK, free_port, java
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ _TOO_EARLY: Final = "KeeperErrorCode = NodeExists"
 JAVA: Final = HERE / "java"
 
 LOGGING: Final = f"-Dlog4j.configuration=file:{JAVA / 'log4j.properties'}"
-APACHE: Final = ("java", *QUIET_JVM, LOGGING, "-cp", class_path(KAFKA_JARS), "kafka.Kafka")
+APACHE: Final = (*java(KAFKA_JARS), LOGGING, "kafka.Kafka")
 CORRAL: Final = (sys.executable, "-m", "corral", "broker")
 
 
@@ -133,11 +133,3 @@ class KafkaBroker:
             self._process.send_signal(number)
             self._process.wait(LIMIT_S)
             self._process = None
-
-
-def compile_java(jars: Path, classes: Path, *names: str) -> list[str]:
-    """Compile programs from ``java/``. Returns the command that runs them, without the name of the main class."""
-    sources = [str(JAVA / f"{name}.java") for name in names]
-    lint = "-Xlint:all,-classfile"
-    subprocess.run(["javac", "-d", str(classes), "-cp", class_path(jars), lint, *sources], check=True)
-    return ["java", *QUIET_JVM, "-cp", class_path(jars, classes)]

@@ -6,12 +6,12 @@ import subprocess
 from typing import TYPE_CHECKING, Final
 
 from tests.support.interop.kafka_brokers import KafkaBroker
-from tests.support.interop.peers import KAFKA_JARS, LOOPBACK, QUIET_JVM, class_path, free_port
+from tests.support.interop.peers import KAFKA_JARS, LOOPBACK, free_port, java
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-JAVA: Final = ("java", *QUIET_JVM, "-cp", class_path(KAFKA_JARS.with_name("kafka-4")))
+JAVA: Final = java(KAFKA_JARS.with_name("kafka-4"))
 _CLUSTER: Final = "a3Jha2VuLWNsdXN0ZXItMQ"
 
 

@@ -24,13 +24,13 @@ import corral
 import corral.sync
 from corral.client.errors import BadVersionError, ClientClosedError, NodeExistsError, NoNodeError, TransactionError
 from corral.sync import recipes
+from tests.support.interop.java_programs import compiled
 from tests.support.interop.journal import COUNTER, Hold, Journal
-from tests.support.interop.peers import CURATOR_JARS, HERE, QUIET_JVM, class_path
+from tests.support.interop.peers import CURATOR_JARS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from contextlib import AbstractContextManager
-    from pathlib import Path
     from types import TracebackType
 
 WORK: Final = "/load"
@@ -401,9 +401,9 @@ class Workers:
 class JavaLoad:
     """A JVM that does the same with Apache's client, its locks with Curator's."""
 
-    def __init__(self, address: str, session_s: float, journal: Journal, classes: Path) -> None:
+    def __init__(self, address: str, session_s: float, journal: Journal) -> None:
         self._journal = journal
-        command = ["java", *QUIET_JVM, "-cp", class_path(CURATOR_JARS, classes, HERE / "java"), "EnsembleLoad"]
+        command = compiled("EnsembleLoad", CURATOR_JARS)
         self._process = subprocess.Popen(
             [*command, address, str(int(session_s * 1000))], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )
@@ -433,21 +433,13 @@ class JavaLoad:
             self._journal.complain(f"the Java program ended with {status}")
 
 
-def compile_java(classes: Path) -> None:
-    """Compiles the Java program into that directory."""
-    source = str(HERE / "java" / "EnsembleLoad.java")
-    lint = "-Xlint:all,-classfile"
-    subprocess.run(["javac", "-d", str(classes), "-cp", class_path(CURATOR_JARS), lint, source], check=True)
-
-
 class Load:
     """All of it, from `__enter__` to `end`, or `__exit__` at the latest."""
 
-    def __init__(self, address: str, session_s: float, classes: Path) -> None:
+    def __init__(self, address: str, session_s: float) -> None:
         self.journal = Journal()
         self._address = address
         self._session_s = session_s
-        self._classes = classes
         self._ending = threading.Event()
         self._services: list[Service] = []
         self._workers: list[Workers] = []
@@ -467,7 +459,7 @@ class Load:
                 service = make(self._address, self._session_s, self.journal)
                 self._services.append(service)
                 self._workers.append(Workers(service, self.journal, self._ending, locks))
-            self._java = JavaLoad(self._address, self._session_s, self.journal, self._classes)
+            self._java = JavaLoad(self._address, self._session_s, self.journal)
         except BaseException:
             self._finish(0.0)
             raise

@@ -19,7 +19,6 @@ from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar, Final, Self
 
-from tests.support.interop import class_archives
 from tests.support.paths import REPOSITORY
 
 if TYPE_CHECKING:
@@ -55,6 +54,10 @@ QUICK_JVM: Final = (
 )
 """One compiler, no bytecode verification, nothing left behind: start-up in about a second on a busy machine."""
 QUIET_JVM: Final = (*QUICK_JVM, "-Xshare:auto", "-Xmx256m")
+CLASS_ARCHIVE: Final = "classes.jsa"
+"""Beside the jars whose classes it has: see ``class_archives``."""
+SILENT_ARCHIVE: Final = "-Xlog:cds*=off"
+"""An archive that does not fit is no reason to print anything among a program's own output."""
 
 LOOPBACK: Final = "127.0.0.1"
 PORTS: Final = (10_000, 32_000)
@@ -89,10 +92,17 @@ def class_path(jars: Path, *extra: Path) -> str:
     return os.pathsep.join([f"{jars}{os.sep}*", *(str(path) for path in extra)])
 
 
+def java(jars: Path, *extra: Path) -> list[str]:
+    """The command for a JVM that starts quickly, without its main class."""
+    archive = jars / CLASS_ARCHIVE
+    options = [f"-XX:SharedArchiveFile={archive}", SILENT_ARCHIVE] if archive.exists() else []
+    return ["java", *QUIET_JVM, *options, "-cp", class_path(jars, *extra)]
+
+
 def apaches_tool(name: str, *arguments: str, properties: Mapping[str, str] | None = None) -> str:
     """What one of Apache's command-line tools prints; `name` is its class below ``org.apache.zookeeper.server``."""
     flags = [f"-D{key}={value}" for key, value in (properties or {}).items()]
-    command = ["java", *QUIET_JVM, *flags, "-cp", class_path(APACHE_JARS, HERE / "java")]
+    command = [*java(APACHE_JARS, HERE / "java"), *flags]
     tool = [*command, f"org.apache.zookeeper.server.{name}", *arguments]
     done = subprocess.run(tool, check=False, capture_output=True, timeout=60)
     assert done.returncode == 0, f"{name} ended with {done.returncode}: {done.stderr.decode()[-2000:]}"
@@ -297,19 +307,11 @@ class ApacheServer(Server):
     clean_exit_statuses = frozenset({0, 143})
     jars: ClassVar[Path] = APACHE_JARS
 
-    def archive_options(self) -> Sequence[str]:
-        """What the JVM is told of the archive of its classes."""
-        return class_archives.options(self.jars)
-
     def command(self) -> Sequence[str]:
         return [
-            "java",
-            *QUIET_JVM,
-            *self.archive_options(),
+            *java(self.jars),
             f"-Dlogback.configurationFile={HERE / 'java' / 'logback.xml'}",
             *(f"-D{name}={value}" for name, value in self.properties.items()),
-            "-cp",
-            class_path(self.jars),
             "org.apache.zookeeper.server.quorum.QuorumPeerMain",
             str(self.config_path),
         ]

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from tests.support.interop.peers import APACHE_JARS, HERE, QUIET_JVM, class_path
+from tests.support.interop.peers import APACHE_JARS, HERE, java
 
 if TYPE_CHECKING:
     pass
 
-SHELL: Final = ("java", *QUIET_JVM, "-cp", class_path(APACHE_JARS, HERE / "java"), "org.apache.zookeeper.ZooKeeperMain")
+SHELL: Final = (*java(APACHE_JARS, HERE / "java"), "org.apache.zookeeper.ZooKeeperMain")

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 import pymysql
 
+from corral.mysql.pymysql_internals import StrictTlsConnection
 from tests.support.interop.peers import DATABASES, LOOPBACK, START_LIMIT_S, STOP_LIMIT_S, free_port
 
 if TYPE_CHECKING:
@@ -159,7 +160,8 @@ class Database:
         if not password:
             place = {"unix_socket": str(self._run / "s")}
         settings = {"user": user, "password": password, "autocommit": True, "charset": "utf8mb4", **place, **options}
-        return pymysql.connect(**settings)
+        # PyMySQL's own class reads all certificates of the machine for each connection, which takes 0.1 s.
+        return StrictTlsConnection(**settings)
 
     def run(self, *statements: str) -> Any:
         """Run statements. Returns the rows of the last one."""

@@ -82,6 +82,9 @@ class SshServer:
             "PidFile none",
             "StrictModes no",
             "UsePAM no",
+            # The usual key exchange and the user's .bashrc would take most of the time of each command.
+            "KexAlgorithms curve25519-sha256",
+            "SetEnv SHLVL=1",
         ]
         (self.directory / "sshd_config").write_text("\n".join(settings) + "\n")
 

@@ -41,15 +41,16 @@ check: $(READY)
 sanitize: $(READY)
 	tools/sanitize.sh --numprocesses $(WORKERS) $(ARGS)
 
+# The tests of a file go to one process, because they share servers and browsers.
 slow: $(READY)
-	$(BIN)/pytest -m "(slow or interop) and not control and not soak" --numprocesses $(SLOW_WORKERS) --dist loadgroup --no-loadscope-reorder $(ARGS)
+	$(BIN)/pytest -m "(slow or interop) and not control and not soak" --numprocesses $(SLOW_WORKERS) --dist loadfile --no-loadscope-reorder $(ARGS)
 
 control: $(READY)
-	$(BIN)/pytest -m control --numprocesses $(WORKERS) --dist loadgroup $(ARGS)
+	$(BIN)/pytest -m control --numprocesses $(WORKERS) --dist loadfile $(ARGS)
 
 soak: MINUTES = 60
 soak: $(READY)
-	$(BIN)/pytest -m soak --numprocesses $(WORKERS)
+	$(BIN)/pytest -m soak --numprocesses $(WORKERS) --dist loadfile
 	SIMULATION_SEEDS=1000 $(BIN)/pytest -m slow --numprocesses auto -k test_drawn_seeds tests/simulation
 	$(BIN)/corral simulate --seed $(SEED) --for $(MINUTES) --jobs $$(getconf _NPROCESSORS_ONLN) --keep-going --counts $(ARGS)
 

@@ -12,8 +12,6 @@ from collections.abc import Callable
 # pytest imports it for its summary; after many threads CPython 3.11.7 may then fail to compile it (gh-106905).
 import hypothesis
 import pytest
-from xdist.remote import Producer
-from xdist.scheduler import LoadScopeScheduling
 
 pytest_plugins = ["tests.ci_rules"]
 
@@ -39,21 +37,6 @@ def pytest_configure() -> None:
     # What a script runs in the background ignores SIGINT, and so would every program that a test starts and interrupts.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN and threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGINT, signal.default_int_handler)
-
-
-class GroupScheduling(LoadScopeScheduling):
-    """The tests of a file in ``interop/`` go to one process, because they share servers; all others go anywhere.
-
-    xdist's own ``loadgroup`` finds no groups with this version of pytest.
-    """
-
-    def _split_scope(self, nodeid: str) -> str:
-        return nodeid.partition("::")[0] if nodeid.startswith("tests/interop/") else nodeid
-
-
-@pytest.hookimpl(optionalhook=True)
-def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> GroupScheduling | None:
-    return GroupScheduling(config, log) if config.getoption("dist") == "loadgroup" else None
 
 
 @pytest.fixture

@@ -73,6 +73,7 @@ def test_what_is_encoded_is_decoded_again(record: type[Record], data: st.DataObj
 
 
 @pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("record", RECORDS)
 @given(data=st.data())
@@ -106,6 +107,7 @@ def test_any_bytes_are_decoded_or_refused(record: type[Record], content: bytes, 
 
 
 @pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("record", RECORDS)
 @given(content=st.binary(max_size=120) | likely_bytes, limit=st.none() | st.integers(0, 20))

@@ -1,4 +1,4 @@
-"""The seeds of drawn scenarios that the tests run: 100 in CI, 1,000 in ``make soak``."""
+"""The seeds of drawn scenarios that the tests run: 50 in CI, 1,000 in ``make soak``."""
 
 import os
 

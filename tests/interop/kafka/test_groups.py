@@ -18,6 +18,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 NEWEST_JARS: Final = KAFKA_JARS.with_name("kafka-4")
+ON_THREE_BROKERS: Final = pytest.mark.soak
+"""CI runs the same program in test_coordinators.py."""
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -46,7 +48,7 @@ def run(command: Sequence[str], zookeeper: Server, directory: Path, program: Seq
         pytest.param(APACHE, KAFKA_JARS, "classic", id="apache"),
         pytest.param(CORRAL, KAFKA_JARS, "classic", id="corral"),
         pytest.param(CORRAL, NEWEST_JARS, "classic", id="corral-newest-client"),
-        pytest.param(CORRAL, NEWEST_JARS, "consumer", id="corral-newest-protocol"),
+        pytest.param(CORRAL, NEWEST_JARS, "consumer", id="corral-newest-protocol", marks=ON_THREE_BROKERS),
     ],
 )
 def test_consumer_groups(zookeeper: Server, tmp_path: Path, command: Sequence[str], jars: Path, protocol: str) -> None:
@@ -54,6 +56,7 @@ def test_consumer_groups(zookeeper: Server, tmp_path: Path, command: Sequence[st
     run(command, zookeeper, tmp_path, program, protocol)
 
 
+@ON_THREE_BROKERS
 def test_share_groups(zookeeper: Server, tmp_path: Path) -> None:
     program = compiled("KafkaShares", NEWEST_JARS)
     run(CORRAL, zookeeper, tmp_path, program)

@@ -35,7 +35,8 @@ def zookeeper() -> Iterator[Server]:
     [
         pytest.param(APACHE, APACHE, KAFKA_JARS, id="apache"),
         pytest.param(CORRAL, CORRAL, KAFKA_JARS, id="corral"),
-        pytest.param(CORRAL, CORRAL, NEWEST_JARS, id="corral-newest-client"),
+        # CI runs this client in test_coordinators.py.
+        pytest.param(CORRAL, CORRAL, NEWEST_JARS, id="corral-newest-client", marks=pytest.mark.soak),
         pytest.param(APACHE, CORRAL, KAFKA_JARS, id="apache-then-corral"),
         pytest.param(CORRAL, APACHE, KAFKA_JARS, id="corral-then-apache"),
     ],

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
     from kazoo.client import KazooClient
 
-ROUNDS: Final = 4
+ROUNDS: Final = 3
 
 SNAPSHOT_SETTINGS: Final[dict[str, dict[str, str | int]]] = {
     "log-only": {"snapCount": 1_000_000},

@@ -25,7 +25,13 @@ async def write(zk: Client, random: Random, acknowledged: set[str], number: int)
 
 
 @pytest.mark.parametrize(
-    ("layout", "leading"), [("CAA", "A"), ("AAC", "AC"), ("ACC", "C"), ("CCA", "AC"), ("8C8", "8")]
+    ("layout", "leading"),
+    [
+        ("AAC", "AC"),
+        ("CCA", "AC"),
+        ("8C8", "8"),
+        *(pytest.param(*each, marks=pytest.mark.soak) for each in (("CAA", "A"), ("ACC", "C"))),
+    ],
 )
 def test_each_leads_in_turn_and_nothing_is_lost(tmp_path: Path, layout: str, leading: str) -> None:
     """With equal histories the larger of those that are there leads; a newer history goes before that."""

@@ -344,7 +344,7 @@ def test_full_disks(tmp_path: Path) -> None:
         run(them, [full_disk_of_a_follower, full_disk_of_the_leader, full_disks])
 
 
-@pytest.mark.parametrize("theirs", [ApacheServer, Apache38Server])
+@pytest.mark.parametrize("theirs", [ApacheServer, pytest.param(Apache38Server, marks=pytest.mark.soak)])
 def test_ensemble_moves_from_apache_to_corral_and_back_under_load(tmp_path: Path, theirs: type[Server]) -> None:
     """One member after the other, the leader last; no session ends."""
     with (

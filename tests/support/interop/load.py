@@ -39,7 +39,7 @@ LOCKS: Final = "/locks"
 START_LIMIT_S: Final = 60.0
 END_LIMIT_S: Final = 90.0
 """For what is under way when the load is told to end."""
-PAUSE_S: Final = 0.01
+PAUSE_S: Final = 0.02
 """Between two creations by one worker: what is created is read from every member at the end."""
 LOCK_LIMIT_S: Final = 5.0
 

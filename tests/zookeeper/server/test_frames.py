@@ -220,6 +220,7 @@ def test_how_a_stream_is_cut_makes_no_difference(
 
 
 @pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.timeout(1800)
 @given(asked=valid_streams, ends=st.booleans(), places=splits, turns=st.integers(0, 3), tight=st.booleans())
 @DEEP
@@ -277,6 +278,7 @@ def test_a_damaged_stream_harms_nobody_else(
 
 
 @pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.timeout(1800)
 @given(asked=st.lists(operations, max_size=8), seed=seeds, places=splits, turns=st.integers(0, 2))
 @DEEP

@@ -46,7 +46,7 @@ EXPIRIES: Final = 3
 
 CALLS_PER_CHECKPOINT: Final = 400
 
-SHORT_TIMEOUT_MS: Final = 2000
+SHORT_TIMEOUT_MS: Final = 4000
 LONG_TIMEOUT_MS: Final = 600_000
 TIMEOUTS_MS: Final = (LONG_TIMEOUT_MS, LONG_TIMEOUT_MS, LONG_TIMEOUT_MS, 300_000, 2**31 - 1, 601_000)
 """Of sessions that must outlive a pause; what the server makes of odd ones is asked with sessions that expire."""

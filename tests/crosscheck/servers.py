@@ -25,7 +25,7 @@ NEVER_MS: Final = 86_400_000
 
 COMMON_CONFIG: Final[dict[str, str | int]] = {
     "tickTime": 500,
-    "minSessionTimeout": 2000,
+    "minSessionTimeout": 4000,
     "maxSessionTimeout": 600_000,
     "maxClientCnxns": 0,
     "DigestAuthenticationProvider.superDigest": SUPER_DIGEST,

@@ -449,13 +449,6 @@ def test_what_only_mysql_logs(pair: tuple[Database, Database]) -> None:
     )
     if source.kind == "mysql-9":
         source.run("SET GLOBAL binlog_row_metadata = MINIMAL")
-    if source.kind == "mysql-5.7":
-        with (
-            Task(source, target, "typed", include=("typed",)) as task,
-            pytest.raises(ReplicationError, match=r"heap\.d may"),
-        ):
-            task.fail()
-        source.run("""UPDATE typed.heap SET d = '{"v1.5": [1, "2020"]}', e = NULL""")
     try:
         with Task(source, target, "typed", include=("typed",)) as task:
             task.catch_up()
@@ -478,8 +471,7 @@ def test_what_only_mysql_logs(pair: tuple[Database, Database]) -> None:
         types = ", ".join(f"JSON_TYPE(JSON_EXTRACT(d, '$.\"a b\"[{n}]'))" for n in range(6))
         assert target.run(f"SELECT {types} FROM typed.j WHERE id < 3") == (tuple(typed),) * 2
         assert target.run("SELECT JSON_TYPE(d->'$[0]') FROM typed.j WHERE id = 3") == (("DATE",),)
-        if source.kind != "mysql-5.7":
-            assert target.run(f"SELECT {types}, JSON_TYPE(e) FROM typed.heap WHERE n = 1") == ((*typed, "DECIMAL"),)
+        assert target.run(f"SELECT {types}, JSON_TYPE(e) FROM typed.heap WHERE n = 1") == ((*typed, "DECIMAL"),)
     tables = [f"typed.{name}" for (name,) in source.run("SHOW TABLES FROM typed") if name not in ("j", "heap")]
     assert difference(source, target, *tables) == []
 

@@ -10,14 +10,16 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-from tests.support.interop.peers import HERE, QUIET_JVM, class_path, java
+from tests.support.interop.peers import HERE, KAFKA_JARS, QUIET_JVM, class_path, java
 
 JAVA: Final = HERE / "java"
 
 
 def compiled(name: str, jars: Path, *options: str) -> list[str]:
     """The command that runs one of the programs, with further options for the JVM."""
-    return [*java(jars, classes_of(name, jars), JAVA), *options, name]
+    # Kafka's tools would find log4j.properties there, and log among the output that tests compare.
+    log_settings = [] if jars == KAFKA_JARS else [JAVA]
+    return [*java(jars, classes_of(name, jars), *log_settings), *options, name]
 
 
 def classes_of(name: str, jars: Path) -> Path:

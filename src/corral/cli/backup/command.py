@@ -182,10 +182,9 @@ def restore(
 
         def write_znodes(title: str, *, dry_run: bool) -> None:
             if znodes is not None and coordination is not None:
-                service, is_joint = Service(coordination, client_configuration), bool(plan.topics)
-                tally, kept = znodes.restore(
-                    service, acl, overwrite=overwrite, without_brokers=is_joint, dry_run=dry_run
-                )
+                service = Service(coordination, client_configuration)
+                clusters = {topic.identity.cluster_id for topic in plan.topics}
+                tally, kept = znodes.restore(service, acl, clusters, overwrite=overwrite, dry_run=dry_run)
                 click.echo(f"{title}: {tally}")
                 if dry_run and kept:
                     paths = printable(", ".join(kept[:_PATHS_SHOWN])) + (", and more" if kept[_PATHS_SHOWN:] else "")
@@ -198,7 +197,7 @@ def restore(
         _print_warnings(znodes.warnings() if znodes else ())
         _print_missing(missing)
         if dry_run:
-            return
+            raise click.exceptions.Exit(_INCOMPLETE if missing else 0)
         if not yes:
             click.confirm("Write this?", abort=True)
         write_znodes("Znodes", dry_run=False)

@@ -7,6 +7,7 @@ import gzip
 import io
 import json
 import zlib
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
@@ -25,7 +26,7 @@ from corral.subtrees.writing import Existing, Outcome, Tally, Writer, is_same_ac
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Container, Mapping, Sequence
+    from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Container, Iterable, Mapping, Sequence
     from pathlib import Path
 
 T = TypeVar("T")
@@ -39,6 +40,9 @@ _HEADER_BYTES: Final = 8
 _UNKNOWN_HASH: Final = "unknown"
 """In place of a hidden password hash. No password has it, so the entry grants nothing."""
 _RESERVED: Final = "/zookeeper"
+_OF_SERVERS: Final = (f"{_RESERVED}/config", f"{_RESERVED}/quota")
+_BROKER_IDS: Final = "/brokers/ids"
+_CLUSTER_ID: Final = "/cluster/id"
 _OF_BROKERS: Final = (
     "admin",
     "brokers",
@@ -111,9 +115,8 @@ async def _save(zookeeper: client.Client) -> tuple[bytes, int]:
         for _ in range(_ROUNDS):
             await cache.sync()
             # Changes reach the cache in the order of their transactions, so this is the tree of one moment.
-            znodes = {
-                path: znode for path, znode in cache.snapshot().items() if not (reserved and is_within(reserved, path))
-            }
+            tree = cache.snapshot()
+            znodes = {path: tree[path] for path in (_without_servers(tree) if reserved else tree)}
             zxid = zookeeper.last_zxid
             results, _ = await _ask_all(
                 zookeeper.get_acl, [path for path in znodes if (path, znodes[path].stat.czxid) not in acls]
@@ -129,7 +132,9 @@ async def _save(zookeeper: client.Client) -> tuple[bytes, int]:
                 break
     if "/" not in znodes:
         raise BackupError("the top znode does not exist, or this client may not read it; see --client-configuration")
-    unreadable = await _find_unreadable(zookeeper, sorted(parents), {*znodes, reserved or "/"})
+    unreadable = await _find_unreadable(
+        zookeeper, sorted(parents), {*znodes, *((reserved, *_OF_SERVERS) if reserved else ())}
+    )
     quotas, closed = await read_limits(zookeeper) if reserved else ({}, [])
     saved: dict[str, Sequence[client.Acl]] = {}
     for path in sorted(znodes, key=_by_depth):
@@ -142,6 +147,13 @@ async def _save(zookeeper: client.Client) -> tuple[bytes, int]:
         ended_line(len(saved)),
     ]
     return gzip.compress("".join(f"{encode(line)}\n" for line in lines).encode(), 6, mtime=0), len(saved)
+
+
+def _without_servers(paths: Iterable[str]) -> list[str]:
+    """Leaves out what servers write themselves. Clients can create other znodes beside those."""
+    kept = [path for path in paths if not any(is_within(own, path) for own in _OF_SERVERS)]
+    is_used = any(path.startswith(f"{_RESERVED}/") for path in kept)
+    return [path for path in kept if is_used or path != _RESERVED]
 
 
 async def _find_unreadable(zookeeper: client.Client, parents: Sequence[str], known: Collection[str]) -> list[str]:
@@ -200,16 +212,22 @@ class SavedZnodes:
         return [kinds, *(["the backup has no quotas: set them again"] if self._quotas is None else [])]
 
     def restore(
-        self, service: Service, acl: Sequence[client.Acl], *, overwrite: bool, without_brokers: bool, dry_run: bool
+        self,
+        service: Service,
+        acl: Sequence[client.Acl],
+        clusters: Collection[str | None],
+        *,
+        overwrite: bool,
+        dry_run: bool,
     ) -> tuple[Tally, list[str]]:
         """Create the znodes. Also returns those that exist and differ: they stay, unless ``overwrite``.
 
-        ``acl`` replaces ACLs with hidden password hashes. ``without_brokers`` leaves out what brokers write when their
-        topics are created again. Raises BackupError.
+        ``acl`` replaces ACLs with hidden password hashes. ``clusters`` has the id of the cluster whose topics are
+        saved, if any: what its brokers write when those are created again is left out. Raises BackupError.
         """
         tally = Tally()
         entries = []
-        for entry in _without_brokers(self._entries) if without_brokers else self._entries:
+        for entry in _without_brokers(self._entries, clusters) if clusters else self._entries:
             if entry.kind is OwnerKind.EPHEMERAL:
                 tally.ephemerals.append(entry.path)
             else:
@@ -230,9 +248,13 @@ def _locked(acl: Sequence[client.Acl]) -> list[client.Acl]:
     ]
 
 
-def _without_brokers(entries: Sequence[Entry]) -> list[Entry]:
-    ending = "/brokers/ids"
-    roots = [entry.path.removesuffix(ending) for entry in entries if entry.path.endswith(ending)]
+def _without_brokers(entries: Sequence[Entry], clusters: Collection[str | None]) -> list[Entry]:
+    roots = {entry.path.removesuffix(_BROKER_IDS) for entry in entries if entry.path.endswith(_BROKER_IDS)}
+    for entry in entries if None not in clusters else ():
+        # Several clusters may share a service. Nothing else in the backup describes the other ones.
+        with suppress(ValueError, TypeError, KeyError):
+            if entry.path.endswith(_CLUSTER_ID) and json.loads(entry.data)["id"] not in clusters:
+                roots.discard(entry.path.removesuffix(_CLUSTER_ID))
     excluded = [f"{root}/{name}" for root in roots for name in _OF_BROKERS]
     return [entry for entry in entries if not any(is_within(path, entry.path) for path in excluded)]
 
@@ -260,7 +282,12 @@ async def _restore(
         if outcome is Outcome.KEPT:
             kept.append(entry.path)
 
-    await Writer(zookeeper, policy.existing, tally, dry_run=policy.dry_run, on_outcome=note).write(to_write())
+    try:
+        await Writer(zookeeper, policy.existing, tally, dry_run=policy.dry_run, on_outcome=note).write(to_write())
+    except client.NoNodeError:
+        if await zookeeper.exists("/") is None:
+            raise BackupError(f"the parent of {zookeeper.settings.chroot} does not exist: create it first") from None
+        raise
     if policy.dry_run:
         return kept
     # While the drafts still let this client create children.

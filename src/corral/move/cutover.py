@@ -9,14 +9,16 @@ from corral.kafka.protocol.partitions import LATEST
 from corral.move.checkpoints.bindings import describe_conflict, find_contradictions, read_conflicts
 from corral.move.checkpoints.cutovers import read_cutover_offsets, write_cutover_offsets
 from corral.move.checkpoints.ranges import OffsetMap
-from corral.move.checkpoints.topic import read_progress
+from corral.move.checkpoints.topic import copied_until_of, read_progress, read_state
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.fetching import find_other
 from corral.move.errors import MoveError
 from corral.move.group_offsets import commit, describe_unseen_groups, read_groups
 from corral.move.groups import NotCopiedError, resume
 from corral.move.inventory import read_ends, read_topics
+from corral.move.losses import find_deleted, positions_of
 from corral.move.opposite import read_opposite
+from corral.move.state import describe_losses
 from corral.move.streams import read_internal_topics
 
 if TYPE_CHECKING:
@@ -25,6 +27,7 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.group_offsets import Group
+    from corral.move.state import Loss
 
 
 class NotYetError(Exception):
@@ -85,13 +88,17 @@ class Cutover:
         # Copying goes on meanwhile. So the maps come after the ends of what the group could read, which they must
         # cover, and before the ends of what it will read, which must cover them.
         read = {topic for topic, _ in group.offsets}
-        if conflicts := read_conflicts(self._source, self._target, self._name, read):
-            raise MoveError("; ".join(conflicts.values()))
         internal = read_internal_topics(self.leaving, group)
+        needed = read | (internal & topics.keys())
+        if conflicts := read_conflicts(self._source, self._target, self._name, needed):
+            raise MoveError("; ".join(conflicts.values()))
         group = replace(group, others=group.others | (internal - topics.keys()))
-        left_ends = read_ends(self.leaving, [topics[topic] for topic in read | (internal & topics.keys())])
+        left_ends = read_ends(self.leaving, [topics[topic] for topic in needed])
         forth = read_progress(self._target, self._name, settled=True)
-        self._check_logs({partition: forth[partition] for partition in group.offsets if partition in forth})
+        self._check_logs({partition: copied for partition, copied in forth.items() if partition.topic in needed})
+        if not self._is_back:
+            moving = {partition: offset for partition, offset in group.offsets.items() if partition not in left}
+            self._check_losses(moving, left_ends, forth)
         back = read_opposite(self._source, self._target)
         ends = read_ends(self.entering, read_topics(self.entering, read).values(), committed=False)
         if self._is_back:
@@ -124,6 +131,22 @@ class Cutover:
 
         for partition, reason in with_client(self._target, find).items():
             raise MoveError(describe_conflict(partition.topic, reason))
+
+    def _check_losses(
+        self,
+        offsets: Mapping[TopicPartition, int],
+        ends: Mapping[TopicPartition, tuple[int, int]],
+        maps: Mapping[TopicPartition, OffsetMap],
+    ) -> None:
+        """Raise NotYetError if a group has not read records that are lost. At the target it would see no gap."""
+        state = with_client(self._target, read_state).entries
+        found = find_deleted(self._source, positions_of(state, self._name, copied_until_of(maps)), ends)
+
+        def is_unread(loss: Loss) -> bool:
+            return loss.partition in offsets and offsets[loss.partition] < loss.offsets.stop
+
+        if errors := describe_losses(state, self._name, {topic for topic, _ in offsets}, found, is_unread):
+            raise NotYetError("; ".join(errors))
 
     def _step(
         self,

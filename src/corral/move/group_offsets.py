@@ -72,12 +72,6 @@ def read_groups(endpoint: ClientProperties, topics: Iterable[str], only: Collect
     return with_client(endpoint, read)
 
 
-def find_groups(endpoint: ClientProperties, names: Collection[str]) -> set[str]:
-    """Those of these groups that exist. Raises ClientError."""
-    found = with_client(endpoint, lambda client: _list_groups(client, names)) if names else []
-    return {group.name for group in found}
-
-
 def describe_unseen_groups(endpoint: ClientProperties) -> list[str]:
     """A message if the brokers may hide groups from this user. Raises ClientError.
 

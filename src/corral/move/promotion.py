@@ -8,13 +8,15 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.errors import ClientError
 from corral.move.checkpoints.bindings import read_conflicts
-from corral.move.checkpoints.topic import read_progress, read_state
+from corral.move.checkpoints.reports import write_ended
+from corral.move.checkpoints.topic import copied_until_of, read_progress, read_state
 from corral.move.client import CLIENT_ID, MoveClient, with_client
 from corral.move.copy.fetching import find_other
 from corral.move.copy.same_offsets import extend_to
 from corral.move.errors import MoveError
 from corral.move.inventory import change_settings, read_ends, read_topics
-from corral.move.state import describe_losses
+from corral.move.losses import positions_of
+from corral.move.state import describe_losses, moves_with
 from corral.move.topic_settings import COPIED_BY
 
 if TYPE_CHECKING:
@@ -39,12 +41,21 @@ def promote_topics(
     """
     there = read_topics(target, patterns)
     copies = {name: topic for name, topic in there.items() if topic.all_settings.get(COPIED_BY)}
-    if not force and (conflicts := read_conflicts(source, target, move, copies)):
-        raise MoveError("; ".join(conflicts.values()))
-    if not force and (losses := describe_losses(with_client(target, read_state).entries, move, copies)):
-        raise MoveError("; ".join(losses))
-    # From the progress, because a forced promotion cannot ask the source.
-    ends = {each: copied.copied_until for each, copied in read_progress(target, move).items() if each.topic in copies}
+    state = with_client(target, read_state).entries
+    moves = moves_with(state, move, copies)
+    ends: dict[TopicPartition, int] = {}
+    for name, topics in moves.items():
+        if not force and (conflicts := read_conflicts(source, target, name, topics)):
+            raise MoveError("; ".join(conflicts.values()))
+        if not force and (losses := describe_losses(state, name, topics)):
+            raise MoveError("; ".join(losses))
+        # From the progress, because a forced promotion cannot ask the source.
+        positions = positions_of(state, name, copied_until_of(read_progress(target, name)))
+        ends |= {
+            each: max(end, ends.get(each, 0))
+            for each, end in positions.items()
+            if each.topic in topics and each.partition < copies[each.topic].partitions
+        }
     try:
         for name in copies:
             change_settings(target, name, {COPIED_BY: _HELD_BACK})
@@ -59,6 +70,9 @@ def promote_topics(
         raise
     for name in copies:
         change_settings(target, name, {COPIED_BY: None})
+    if not force:
+        for name, topics in moves.items():
+            with_client(target, partial(write_ended, move=name, topics=topics))
     return sorted(copies)
 
 

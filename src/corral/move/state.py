@@ -20,7 +20,7 @@ from corral.move.errors import MoveError
 from corral.move.inventory import PROGRESS_TOPIC, is_glob
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Sequence
+    from collections.abc import Callable, Collection, Iterable, Sequence
 
 Entries: TypeAlias = Mapping[tuple[str, ...], Any]
 """The newest value of each key. Most keys begin with the kind of the record and the name of the move."""
@@ -33,11 +33,13 @@ VERSION: Final = 1
 ACCEPTED: Final = "accepted"
 BINDING: Final = "identity"
 COMPACTED: Final = "compacted"
+ENDED: Final = "ended"
 LOSS: Final = "loss"
 LOST_TOPIC: Final = "lost-topic"
 PATTERN: Final = "pattern"
 PRODUCER: Final = "producer"
 SETTINGS: Final = "settings"
+STARTS: Final = "starts"
 TIME_RULES: Final = "time-rules"
 WORKER: Final = "worker"
 
@@ -119,19 +121,73 @@ def topics_of_move(state: Entries, move: str, topics: Sequence[str]) -> list[str
     return _matching(topics, patterns_in(state, move)) or list(topics)
 
 
+def sources_of(state: Entries, move: str) -> set[str | None]:
+    """The ids of the clusters that a move has copied from."""
+    return {value["from"] for key, value in state.items() if key[0] == PRODUCER and value["move"] == move}
+
+
+def _begun_topics(state: Entries, move: str) -> set[str]:
+    return {topic for (topic,) in state_of(state, SETTINGS, move)}
+
+
+def open_topics(state: Entries, move: str, patterns: Collection[str]) -> set[str]:
+    """The topics that a move has begun, unless they were promoted, or a run has accounted for their deletion."""
+    return {topic for topic in _matching(_begun_topics(state, move), patterns) if not state.get((ENDED, move, topic))}
+
+
+def moves_with(state: Entries, move: str, patterns: Collection[str]) -> dict[str, Collection[str]]:
+    """The patterns for this move, and for each other one the matching topics that this one has not begun.
+
+    Some commands work without the name of the move, so it is easily left out. That must not hide a loss.
+    """
+    own = _begun_topics(state, move)
+    others = sorted({key[1] for key in state if key[0] == SETTINGS} - {move})
+    found = {other: _matching(_begun_topics(state, other) - own, patterns) for other in others}
+    return {move: patterns} | {other: topics for other, topics in found.items() if topics}
+
+
+def starts_in(state: Entries, move: str) -> dict[TopicPartition, int]:
+    """The offset at which a move begins in each partition. What the source had deleted by then is no loss."""
+    return {
+        TopicPartition(topic, index): start
+        for (topic,), starts in state_of(state, STARTS, move).items()
+        for index, start in enumerate(starts)
+    }
+
+
+def choose_starts(
+    state: Entries, move: str, firsts: Mapping[TopicPartition, int], source_id: str | None
+) -> dict[TopicPartition, int]:
+    """As :func:`starts_in`, for these partitions of the source, given their first offsets.
+
+    A partition that an earlier look would have found is younger than the move, so all of its offsets count.
+    """
+    stored = starts_in(state, move)
+    given = [pattern for (pattern,), cluster in state_of(state, PATTERN, move).items() if cluster == (source_id or "")]
+    # Older versions have begun topics without storing their starts.
+    new = {topic for topic, _ in firsts} - _begun_topics(state, move)
+    watched = {topic for topic, _ in stored} | set(_matching(new, given))
+    return {each: stored.get(each, 0 if each.topic in watched else first) for each, first in firsts.items()}
+
+
 class Loss(NamedTuple):
     """Offsets that the source deleted before they were copied."""
 
     partition: TopicPartition
     offsets: range
     kind: str = LOSS
-    """LOST_TOPIC if the whole topic is gone."""
+    """LOST_TOPIC if the whole topic is gone. If no run has seen where it ended, ``offsets`` has only a start."""
 
     def key(self, kind: str, move: str) -> tuple[str, ...]:
         """Of a state record about it. The value is the offset after the lost ones."""
         return kind, move, self.partition.topic, str(self.partition.partition), str(self.offsets.start)
 
     def __str__(self) -> str:
+        if not self.offsets:
+            return (
+                f"{self.partition}: the source deleted the topic, or hides it from this user, and no run saw where it"
+                f" ended: any records from offset {self.offsets.start} on are lost"
+            )
         what = "the topic with offsets" if self.kind == LOST_TOPIC else "offsets"
         span = f"{self.offsets[0]} to {self.offsets[-1]}"
         return f"{self.partition}: the source deleted {what} {span} before they were copied"
@@ -152,10 +208,19 @@ def losses_in(state: Entries, move: str, patterns: Collection[str], *, accepted:
     ]
 
 
-def describe_losses(state: Entries, move: str, patterns: Collection[str]) -> list[str]:
-    """Errors for the losses that the user has not accepted, and the next step."""
-    errors = [str(loss) for loss in losses_in(state, move, patterns)]
-    step = f"to go on without these records, repeat `corral move run` with --name {move} --accept-losses"
+def describe_losses(
+    state: Entries,
+    move: str,
+    patterns: Collection[str],
+    found: Iterable[Loss] = (),
+    concerns: Callable[[Loss], bool] = lambda _: True,
+) -> list[str]:
+    """Errors for the losses that the user has not accepted, and the next step. ``found`` may have unrecorded ones."""
+    recorded = {key: stop for key, stop in state.items() if key[0] in (LOSS, LOST_TOPIC) and stop is not None}
+    new = [loss for loss in found if recorded.get(loss.key(loss.kind, move), -1) < loss.offsets.stop and concerns(loss)]
+    errors = [str(loss) for loss in (*filter(concerns, losses_in(state, move, patterns)), *new)]
+    first = f"let `corral move run --name {move}` record the loss, then " if new else ""
+    step = f"to go on without these records, {first}repeat `corral move run` with --name {move} --accept-losses"
     return [*errors, step] if errors else []
 
 
@@ -215,9 +280,12 @@ def all_suspended_rules(state: Entries) -> dict[str, dict[str, str | None]]:
     return suspended
 
 
-def history(state: Entries, move: str, topics: Collection[str]) -> list[str]:
-    """Warnings about accepted losses, and about what earlier runs have left unfinished."""
-    warnings = describe_accepted(state, move, topics)
+def history(state: Entries, move: str, topics: Collection[str], patterns: Collection[str]) -> list[str]:
+    """Warnings about accepted losses, and about what earlier runs have left unfinished.
+
+    The ``patterns`` also match topics that the source does not have any more.
+    """
+    warnings = describe_accepted(state, move, patterns)
     if not reports_in(state, move):
         warnings += [
             f"{topic} lacks its rules at the target ({', '.join(rules)}) because a run was killed: run it again"

@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.errors import ClientError
 from corral.move.checkpoints.bindings import describe_conflict, read_conflicts
-from corral.move.checkpoints.topic import read_progress, read_state
+from corral.move.checkpoints.topic import copied_until_of, read_progress, read_state
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.loop_prevention import LoopPrevention
 from corral.move.copy.reading import ReadOptions, reading
 from corral.move.errors import MoveError
 from corral.move.inventory import describe_open, read_ends, read_topics
-from corral.move.state import Loss, describe_losses, history, reports_in, topics_of_move
-from corral.move.streams import without_purged
+from corral.move.losses import find_losses
+from corral.move.state import describe_losses, history, reports_in, topics_of_move
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -61,10 +61,14 @@ class Status:
             self.topics = {topic: self.topics[topic] for topic in topics_of_move(self._state, name, list(self.topics))}
 
     def history(self) -> list[str]:
-        """Warnings about what earlier runs have lost or left unfinished."""
+        """Warnings about what is lost, and what earlier runs have left unfinished. The lag counts neither."""
+        found = find_losses(
+            *(self._source, self._target, self._state, self._name, self._patterns),
+            lambda: copied_until_of(read_progress(self._target, self._name)),
+        )
         return [
-            *history(self._state, self._name, self.topics),
-            *describe_losses(self._state, self._name, self._patterns),
+            *history(self._state, self._name, self.topics, self._patterns),
+            *describe_losses(self._state, self._name, self._patterns, found),
         ]
 
     def measure(self) -> tuple[dict[str, TopicStatus], list[str]]:
@@ -81,10 +85,6 @@ class Status:
             known = None if partition.topic in conflicts else maps.get(partition)
             if known is not None and known.copied_until > high_watermarks[partition][1]:
                 problems.add(describe_conflict(partition.topic, f"the source has truncated {partition}"))
-            if known is not None and known.copied_until < first:
-                # No run has found this yet, and the lag does not count it.
-                loss = Loss(partition, range(known.copied_until, first))
-                problems.update(map(str, without_purged(self._source, [loss])))
             row.copied += 0 if known is None else len(known)
             behind[partition] = range(max(first, 0 if known is None else known.copied_until), end)
             if hidden := range(end, high_watermarks[partition][1]):

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.admin.groups import GroupType
 from corral.kafka.client.errors import ClientError
-from corral.move.group_offsets import find_groups, read_groups
+from corral.move.group_offsets import read_groups
 from corral.move.inventory import read_cluster
 
 if TYPE_CHECKING:
@@ -22,22 +22,31 @@ _INTERNAL: Final = ("-changelog", *REPARTITION)
 
 
 def _possible_owners(topic: str) -> list[str]:
-    return [topic[:index] for index, sign in enumerate(topic) if sign == "-" and index]
+    """The name of a store or an operator lies between the application's id and the ending."""
+    stem = next(topic.removesuffix(ending) for ending in _INTERNAL if topic.endswith(ending))
+    return [stem[:index] for index, sign in enumerate(stem) if sign == "-" and index]
+
+
+def _is_application(group: Group) -> bool:
+    # With the classic protocol, an application commits its stream time as metadata.
+    return group.kind == GroupType.STREAMS or bool(group.metadata)
 
 
 def read_internal_topics(endpoint: ClientProperties, group: Group) -> set[str]:
-    """The topics with the state of a group, if it is a streams application. Raises ClientError."""
-    # With the classic protocol, an application commits its stream time as metadata.
-    if group.kind != GroupType.STREAMS and not group.metadata:
+    """The topics with the state of a group, if it is a streams application. Raises ClientError, MoveError."""
+    if not _is_application(group):
         return set()
+    topics = read_cluster(endpoint).topics
     # The id of another application may begin with this one.
     rivals = {
         topic: {owner for owner in _possible_owners(topic) if len(owner) > len(group.name)}
-        for topic in read_cluster(endpoint).topics
+        for topic in topics
         if topic.startswith(f"{group.name}-") and topic.endswith(_INTERNAL)
     }
-    existing = find_groups(endpoint, {owner for owners in rivals.values() for owner in owners})
-    return {topic for topic, owners in rivals.items() if not owners & existing}
+    names = {owner for owners in rivals.values() for owner in owners}
+    groups = read_groups(endpoint, topics, names) if names else {}
+    applications = {name for name, rival in groups.items() if _is_application(rival)}
+    return {topic for topic, owners in rivals.items() if not owners & applications}
 
 
 def without_purged(source: ClientProperties, losses: Iterable[Loss]) -> list[Loss]:
@@ -47,8 +56,9 @@ def without_purged(source: ClientProperties, losses: Iterable[Loss]) -> list[Los
 
 def _is_processed(source: ClientProperties, loss: Loss) -> bool:
     topic = loss.partition.topic
+    owners = _possible_owners(topic)
     try:
-        groups = read_groups(source, [topic], _possible_owners(topic))
+        groups = read_groups(source, [topic], owners) if owners else {}
     except ClientError as error:
         if error.is_retriable:
             raise

@@ -12,9 +12,18 @@ from corral.kafka.client.client import TIMEOUT_S
 from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.move.checkpoints.bindings import bind, find_conflicts
-from corral.move.checkpoints.reports import accept_losses, withdraw_losses, write_losses, write_patterns, write_report
+from corral.move.checkpoints.reports import (
+    accept_losses,
+    withdraw_losses,
+    write_ended,
+    write_losses,
+    write_patterns,
+    write_report,
+    write_starts,
+)
 from corral.move.checkpoints.topic import (
     SLOTS,
+    copied_until_of,
     create_progress_topic,
     fetch_progress,
     read_state,
@@ -30,24 +39,28 @@ from corral.move.copy.time_rules import TimeRules
 from corral.move.copy.writing import TakenOverError
 from corral.move.errors import MoveError
 from corral.move.following import Following
-from corral.move.inventory import OPEN_WAIT_S, describe_absent, describe_open, read_settled_ends
+from corral.move.inventory import OPEN_WAIT_S, describe_absent, describe_open, read_cluster, read_settled_ends
+from corral.move.losses import find_gone, lost_with, positions_of
 from corral.move.opposite import fetch_copied_ends
 from corral.move.plan import make_plan, prepare_target
 from corral.move.sharing import Alone, Shared, worker_name
 from corral.move.state import (
+    ENDED,
     LOST_TOPIC,
     REPORT_S,
-    Loss,
     Report,
+    choose_starts,
     describe_accepted,
     describe_losses,
     losses_in,
+    open_topics,
+    starts_in,
     suspended_rules,
 )
 from corral.recipes import OwnershipLostError
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Sequence
+    from collections.abc import Collection, Container, Mapping, Sequence
 
     from corral.client import Client
     from corral.kafka.admin.identity import Identity
@@ -60,6 +73,8 @@ if TYPE_CHECKING:
 _AGAIN_S: Final = 1.0
 _RETRY_LOOKS: Final = 6
 """Partitions that cannot be copied are tried again at every sixth look."""
+_BLIND_S: Final = 60.0
+"""A worker that has missed its looks for this long cannot tell where a deleted topic ended."""
 
 log = logging.getLogger("corral.move")
 
@@ -126,6 +141,10 @@ class Worker:
         self._is_complete = False
         self._copied_ends: dict[TopicPartition, int] = {}
         """Records of the source that begin here are not copies from the target."""
+        self._source_id: str | None = None
+        self._seen_ends: dict[TopicPartition, int] = {}
+        """Where the source's partitions ended at the last look."""
+        self._looked_s = 0.0
         self._following = Following(source, target, name, acls=acls, quotas=quotas)
         self._sharing: Sharing = Alone()
         self._partitions: dict[int, dict[TopicPartition, int]] = {slot: {} for slot in range(SLOTS)}
@@ -169,6 +188,7 @@ class Worker:
                 raise MoveError(
                     f"{self._source.bootstrap_servers} and {self._target.bootstrap_servers} are the same cluster"
                 )
+            self._source_id = source_id
             await asyncio.to_thread(create_progress_topic, self._target)
             await target.retry(lambda: record_format(target))
             await target.retry(lambda: self._review_losses(target))
@@ -208,6 +228,7 @@ class Worker:
         ending: list[asyncio.Task[object]] = [asyncio.create_task(self._stopped.wait())]
         if self._once:
             ending.append(asyncio.create_task(self._wait_for_end(target)))
+            others.append(asyncio.create_task(self._keep_dropping_deleted(target)))
         else:
             others.append(asyncio.create_task(self._keep_refreshing(source, target)))
         try:
@@ -279,6 +300,9 @@ class Worker:
         assert self._until is not None
         while True:
             left = [slot for slot in range(SLOTS) if self._partitions[slot] and slot not in self._finished]
+            if self._failures and not any(map(self._sharing.is_mine, left)):
+                # This run fails in any case. Workers with failed partitions would wait for each other for ever.
+                left = []
             if any(not self._sharing.is_mine(slot) for slot in left):
                 maps = await fetch_progress(target, self._name, left)
                 left = [
@@ -329,9 +353,10 @@ class Worker:
         # They were promoted: the target's own producers write to them now.
         plan.block(dict.fromkeys(others, "it is not a copy any more"))
         try:
+            starts = await self._record_starts(target, state, plan, copied_until_of(maps))
             if is_first:
-                await write_patterns(target, self._name, self._patterns)
-            await self._record_lost_topics(target, state, plan)
+                await write_patterns(target, self._name, self._patterns, self._source_id)
+            await self._record_fates(target, state, plan, others)
             await self._update_target(source, target, plan)
         except BaseException:
             # Copying must end for these topics even if the rest has to wait for the next look.
@@ -343,19 +368,64 @@ class Worker:
             self._until = {partition: end for partition, (_, end) in ends.items()}
             self._unread = [f"{describe_open(*each)}: run it again when that has ended" for each in hidden.items()]
             self._unread += describe_absent(self._source, self._patterns, plan.topics)
-        self._assign_slots(plan)
+        self._assign_slots(starts, plan.obstacles)
 
-    async def _record_lost_topics(self, target: MoveClient, state: Entries, plan: Plan) -> None:
+    async def _record_starts(
+        self, target: MoveClient, state: Entries, plan: Plan, checkpoints: Mapping[TopicPartition, int]
+    ) -> dict[TopicPartition, int]:
+        """Where the move begins in each partition. A later run needs that if this one gets to no checkpoint."""
+        firsts = {
+            each: min(first, checkpoints.get(each, first))
+            for each, (first, _) in plan.ends.items()
+            if each.topic not in self._conflicts
+        }
+        chosen = choose_starts(state, self._name, firsts, self._source_id)
+        starts = {each: max(start, self._copied_ends.get(each, 0)) for each, start in chosen.items()}
+        changed = {topic for (topic, _), _ in starts.items() - starts_in(state, self._name).items()}
+        await write_starts(target, self._name, {each: start for each, start in starts.items() if each.topic in changed})
+        return starts
+
+    async def _record_fates(self, target: MoveClient, state: Entries, plan: Plan, promoted: Collection[str]) -> None:
         """A topic may only seem deleted, as while a broker starts. If the same one is back, nothing is lost."""
-        gone = {partition: left for partition, left in self.counts.left.items() if partition not in plan.ends}
-        losses = [Loss(partition, left, LOST_TOPIC) for partition, left in gone.items() if left]
+        await self._record_deleted(target, state, plan.topics)
+        same = plan.topics.keys() - self._conflicts.keys()
+        self._seen_ends = {each: end for each, (_, end) in plan.ends.items() if each.topic in same}
+        self._looked_s = time.monotonic()
+        ended = {topic for topic in same if state.get((ENDED, self._name, topic))}
+        await write_ended(target, self._name, ended - {*promoted}, is_ended=False)
+        await write_ended(target, self._name, open_topics(state, self._name, promoted))
+        back = [loss for accepted in (False, True) for loss in losses_in(state, self._name, same, accepted=accepted)]
+        await withdraw_losses(target, self._name, [loss for loss in back if loss.kind == LOST_TOPIC])
+
+    async def _record_deleted(self, target: MoveClient, state: Entries, shown: Collection[str]) -> None:
+        """Store what is lost with the topics that the source has deleted. It has the ``shown`` ones."""
+        topics = open_topics(state, self._name, self._patterns) - ({*shown} - self._conflicts.keys())
+        found = await asyncio.to_thread(find_gone, self._source, self._target, state, self._name, topics, shown)
+        gone = {topic for topic, is_gone in found.items() if is_gone}
+        if not gone:
+            return
+        # From the checkpoints, because other workers may have copied these partitions.
+        checkpoints = copied_until_of(await fetch_progress(target, self._name, range(SLOTS), settled=True))
+        is_blind = time.monotonic() > self._looked_s + self._refresh_s + _BLIND_S
+        ends = {each: max(end, self.counts.left.get(each, range(0)).stop) for each, end in self._seen_ends.items()}
+        losses = lost_with(gone, positions_of(state, self._name, checkpoints), {} if is_blind else ends)
         await write_losses(target, self._name, losses)
-        for partition in gone:
-            del self.counts.left[partition]
+        await write_ended(target, self._name, gone)
         for loss in losses:
             log.error("%s", loss)
-        back = losses_in(state, self._name, plan.topics.keys() - self._conflicts.keys())
-        await withdraw_losses(target, self._name, [loss for loss in back if loss.kind == LOST_TOPIC])
+
+    async def _keep_dropping_deleted(self, target: MoveClient) -> None:
+        """A run with an end makes no new plans, and its copiers would wait for a deleted topic for ever."""
+        while True:
+            await asyncio.sleep(self._refresh_s)
+            with suppress(ClientError):
+                shown = (await asyncio.to_thread(read_cluster, self._source)).topics
+                copying = {topic for partitions in self._partitions.values() for topic, _ in partitions}
+                if absent := copying - shown.keys():
+                    # Its plan is too old to tell where they ended.
+                    self._seen_ends = {}
+                    await self._record_deleted(target, (await read_state(target)).entries, shown)
+                    self._drop(absent)
 
     async def _update_target(self, source: MoveClient, target: MoveClient, plan: Plan) -> None:
         if not self._keeps_offsets:
@@ -383,13 +453,12 @@ class Worker:
                 ) from error
             raise
 
-    def _assign_slots(self, plan: Plan) -> None:
+    def _assign_slots(self, starts: Mapping[TopicPartition, int], blocked: Container[str]) -> None:
         partitions: dict[int, dict[TopicPartition, int]] = {slot: {} for slot in range(SLOTS)}
-        for partition, (first, _) in plan.ends.items():
-            if partition.topic not in plan.obstacles:
+        for partition, start in starts.items():
+            if partition.topic not in blocked:
                 slot = slot_of(*partition)
-                # The first offset moves on with retention, which changes nothing for a copier.
-                start = max(first, self._copied_ends.get(partition, 0))
+                # Another worker may have stored another start at the same time, which changes nothing for a copier.
                 partitions[slot][partition] = self._partitions[slot].get(partition, start)
         self._failures = {each: reason for each, reason in self._failures.items() if each in partitions[slot_of(*each)]}
         if partitions != self._partitions:

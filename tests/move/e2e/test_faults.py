@@ -24,7 +24,7 @@ from corral.kafka.records.batch import Record, build_batch
 from corral.move import client, group_offsets, status
 from corral.move import plan as move_plan
 from corral.move.checkpoints.topic import slot_of, write_state
-from corral.move.client import with_client
+from corral.move.client import MoveClient, with_client
 from corral.move.copy import fetching, reading, same_offsets
 from corral.move.copy.time_rules import TimeRules
 from corral.move.copy.writing import Writer
@@ -296,7 +296,7 @@ def test_kept_offsets_with_deleted_records(brokers):
     delete_records(source, ("kept", 0), 15)
     loss = "kept-0: the source deleted offsets 10 to 14 before they were copied"
     assert loss in move(brokers, "kept", "status")
-    # The option does not accept what nobody has seen yet.
+    # --accept-losses covers only what an earlier run has named. This run is the first to find the loss, so it fails.
     assert loss in move(brokers, "kept", "run", "--once", "--accept-losses", status=1)
     assert [record.offset for record in target.records("kept")] == [*range(4, 10), *range(15, 20)]
     assert loss in move(brokers, "kept", "status")
@@ -305,29 +305,125 @@ def test_kept_offsets_with_deleted_records(brokers):
         assert loss in output
         assert "--name kept --accept-losses" in output
     ends = ["--from", source.address, "--to", target.address]
-    assert loss in command("move", "verify", *ends, "--topic", "kept", status=1)
+    for name in ("verify", "promote"):
+        assert loss in command("move", name, *ends, "--topic", "kept", status=1)
     source.create_topic("also-kept")
     command("move", "run", "--once", "--keep-offsets", *ends, "--name", "kept", "--topic", "also-kept")
     move(brokers, "kept", "run", "--once", "--accept-losses")
     assert f"Warning: {loss} (accepted)" in move(brokers, "kept", "verify")
+    move(brokers, "kept", "promote")
+    delete_topic(source, "kept")
+    run(brokers, "kept", "verify", has_topic=False)
 
 
-def test_a_topic_that_is_gone_with_records_left_to_copy_stays_a_loss(brokers, monkeypatch):
-    source, target = brokers
-    source.create_topic("gone")
-    source.create_topic("gone-not")
+def test_offsets_that_are_deleted_while_no_run_copies_are_named(brokers):
+    source = brokers[0]
+    source.create_topic("paused")
+    write(source, "paused", range(10))
+    move(brokers, "paused", "run", "--once")
+    write(source, "paused", range(10, 15))
+    create_group(source, "classic", "paused", ("paused", 0), 10)
+    delete_records(source, ("paused", 0), 10)
+    assert "Error: paused" not in move(brokers, "paused", "verify", status=1)
+    delete_records(source, ("paused", 0), 15)
+    for arguments in (["verify"], ["cutover", "paused"]):
+        assert "paused-0: the source deleted offsets 10 to 14" in move(brokers, "paused", *arguments, status=1)
+    # A topic that is younger than the move counts from its first offset on.
+    source.create_topic("paused-new")
+    write(source, "paused-new", range(5))
+    delete_records(source, ("paused-new", 0), 3)
+    assert "Error: paused-new-0: the source deleted offsets 0 to 2" in move(
+        brokers, "paused", "run", "--once", status=1
+    )
+    create_group(source, "classic", "paused", ("paused", 0), 15)
+    move(brokers, "paused", "cutover", "paused")
+
+
+@pytest.mark.parametrize(("name", "options"), [("early-plain", []), ("early-kept", ["--keep-offsets"])])
+def test_a_move_begins_with_a_run_that_gets_to_no_checkpoint(brokers, monkeypatch, name, options):
+    source = brokers[0]
+    source.create_topic(name)
+    write(source, name, range(10))
+    delete_records(source, (name, 0), 2)
+    with monkeypatch.context() as patch:
+        patch.setattr(Worker, "_work", None)
+        move(brokers, name, "run", "--once", *options, status=1)
+    delete_records(source, (name, 0), 10)
+    if options:
+        assert "the target lacks records" in move(brokers, name, "promote", status=1)
+    for arguments in (["verify"], ["run", "--once"]):
+        assert f"Error: {name}-0: the source deleted offsets 2 to 9" in move(brokers, name, *arguments, status=1)
+
+
+def test_a_topic_that_is_deleted_while_no_run_copies_is_named(brokers, monkeypatch):
+    source = brokers[0]
+    for topic in ("gone", "gone-not"):
+        source.create_topic(topic)
     write(source, "gone", range(5))
     move(brokers, "gone", "run", "--once")
+    loss = "Error: gone-0: the source deleted the topic, or hides it from this user, and no run saw where it ended"
     with monkeypatch.context() as patch:
         # As when a broker that has just started does not show the topic.
         patch.setattr(move_plan, "read_topics", lambda cluster, _: read_topics(cluster, ["gone-not"]))
-        worker = Worker(endpoint(source), endpoint(target), "gone", ["gone*"], once=True)
-        worker.counts.left[partitions.TopicPartition("gone", 0)] = range(5, 8)
-        asyncio.run(worker.run())
-    loss = "gone-0: the source deleted the topic with offsets 5 to 7"
-    assert loss in worker.missing()[0]
-    assert loss in move(brokers, "gone", "verify", status=1)
+        assert loss in move(brokers, "gone", "run", "--once", status=1)
     move(brokers, "gone", "run", "--once")
+    delete_topic(source, "gone")
+    for arguments in (["verify"], ["run", "--once", "--accept-losses"]):
+        assert loss in move(brokers, "gone", *arguments, status=1)
+    move(brokers, "gone", "run", "--once", "--accept-losses")
+    assert "from offset 5 on are lost (accepted)" in move(brokers, "gone", "verify")
+    delete_topic(source, "gone-not")
+    source.create_topic("gone-not")
+    assert "Error: gone-not-0: the source deleted the topic" in move(brokers, "gone", "verify", status=1)
+
+
+def test_a_worker_that_watches_a_topic_knows_what_is_lost_with_it(brokers):
+    source, target = brokers
+    for topic in ("watched-copied", "watched-behind"):
+        source.create_topic(topic)
+        write(source, topic, range(5))
+    move(brokers, "watched", "run", "--once")
+    write(source, "watched-behind", range(5, 8))
+    worker = Worker(endpoint(source), endpoint(target), "watched", ["watched*"], refresh_s=3600)
+    # As if it had begun with this partition, and another worker had copied the rest.
+    worker.counts.left[partitions.TopicPartition("watched-copied", 0)] = range(2, 5)
+
+    async def look():
+        async with MoveClient(endpoint(source)) as ours, MoveClient(endpoint(target)) as theirs:
+            await worker._refresh(ours, theirs)
+
+    asyncio.run(look())
+    for topic in ("watched-copied", "watched-behind"):
+        delete_topic(source, topic)
+    asyncio.run(look())
+    output = move(brokers, "watched", "verify", status=1)
+    assert "Error: watched-behind-0: the source deleted the topic with offsets 5 to 7" in output
+    assert "watched-copied" not in output
+
+
+def test_a_run_with_an_end_does_not_wait_for_a_deleted_topic(brokers, monkeypatch):
+    source, work = brokers[0], Worker._work
+    source.create_topic("dropped")
+    write(source, "dropped", range(5))
+
+    async def delete_first(*arguments):
+        delete_topic(source, "dropped")
+        await work(*arguments)
+
+    monkeypatch.setattr(Worker, "_work", delete_first)
+    output = move(brokers, "dropped", "run", "--once", "--refresh", 0.1, status=1)
+    assert "Error: dropped-0: the source deleted the topic" in output
+
+
+def test_a_worker_that_has_failed_does_not_wait_for_the_others(brokers):
+    worker = Worker(endpoint(brokers[0]), endpoint(brokers[1]), "both", ["both"], once=True)
+    mine, other = (partitions.TopicPartition("both", index) for index in (0, 1))
+    worker._sharing = SimpleNamespace(is_mine=lambda slot: slot == slot_of(*mine))
+    worker._until = {mine: 1, other: 1}
+    worker._assign_slots({mine: 0, other: 0}, ())
+    worker._finished, worker._failures = {slot_of(*mine)}, {mine: "refused"}
+    with_client(endpoint(brokers[1]), lambda target: asyncio.wait_for(worker._wait_for_end(target), LIMIT_S))
+    assert worker.missing() == ["refused"]
 
 
 def test_a_streams_group_moves_with_its_settings_once_it_is_empty(brokers):
@@ -351,17 +447,16 @@ def test_a_streams_group_moves_with_its_settings_once_it_is_empty(brokers):
 
 def test_a_streams_application_moves_with_its_state_and_without_what_it_has_purged(brokers):
     source = brokers[0]
-    repartition, changelog = "words-by-key-repartition", "words-counts-changelog"
+    repartition, changelog = "words-by-key-repartition", "words-big-counts-changelog"
+    place = partitions.TopicPartition(repartition, 0)
     for topic in (repartition, changelog, "words-v2-counts-changelog"):
         source.create_topic(topic)
     move(brokers, "words", "run", "--once")
     write(source, repartition, range(10))
+    # An ordinary group is no application, whatever its name.
+    create_group(source, "share", "words-big", (repartition, 0), 0)
     for name in ("words", "words-v2"):
-        commit(
-            endpoint(source),
-            Group(name, "classic", {}, {partitions.TopicPartition(repartition, 0): "AgAAAAAAAAAA"}),
-            {partitions.TopicPartition(repartition, 0): 6},
-        )
+        commit(endpoint(source), Group(name, "classic", {}, {place: "AgAAAAAAAAAA"}), {place: 6})
     delete_records(source, (repartition, 0), 6)
     assert "deleted" not in move(brokers, "words", "status")
     assert "4 records copied" in move(brokers, "words", "run", "--once")
@@ -376,6 +471,11 @@ def test_a_streams_application_moves_with_its_state_and_without_what_it_has_purg
     write(source, repartition, range(10, 12))
     delete_records(source, (repartition, 0), 12)
     assert "deleted offsets 10 to 11" in move(brokers, "words", "run", "--once", status=1)
+    # As after a reset of the application: the checkpoints are about the state that it had before.
+    delete_topic(source, changelog)
+    source.create_topic(changelog)
+    commit(endpoint(source), Group("words", "classic", {}, {place: "AgAAAAAAAAAA"}), {place: 12})
+    assert f"{changelog} cannot continue" in move(brokers, "words", "cutover", "words", status=1)
 
 
 def test_settings_that_a_broker_lists_only_if_they_are_set_travel(brokers):
@@ -450,7 +550,9 @@ def test_a_newer_format_is_refused(brokers):
     try:
         for arguments in (["run", "--once"], ["status"], ["plan"]):
             assert "has format 2" in move(brokers, "format", *arguments, status=1)
-        assert "earlier runs are not known: __corral_move at" in move(brokers, "format", "verify")
+        output = move(brokers, "format", "verify", status=1)
+        assert "format-0: the same" in output
+        assert "copied is not known: __corral_move at" in output
     finally:
         set_version(1)
 

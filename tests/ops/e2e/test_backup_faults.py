@@ -9,14 +9,17 @@ from confluent_kafka.admin import AdminClient
 from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
+from corral.client import OPEN
 from corral.kafka.client.properties import ClientProperties
+from corral.kafka.metadata.znodes import encode_cluster_id
 from corral.kafka.records.batch import Record, build_batch
 from corral.move.copy import reading
 from corral.move.group_offsets import describe_unseen_groups
 from corral.move.inventory import change_settings, describe_unseen
-from corral.ops.backup import records, sequences
+from corral.ops.backup import records, sequences, znodes
 from corral.ops.backup.archive import BATCHES, COMPLETE, PLAIN_BATCHES, Archive, RecordObject
 from corral.ops.backup.saving import Backup
+from corral.subtrees.reading import Entry
 from corral.testing import Broker, Server
 from tests.support.kafka.random_cluster import LIMIT_S, MONTH_AGO_MS, command, delete_records, producer_of, settings_of
 from tests.support.waiting import wait_until
@@ -231,7 +234,7 @@ def check_expired_tombstone_is_named(source, topic, folder, monkeypatch):
         command("backup", folder, "-b", source.address, status=1)
     missing = f"Missing: {topic}-0: tombstones may have expired"
     assert missing in command("backup", folder, "-b", source.address, status=3)
-    assert missing in command("restore", folder, "-b", source.address, "--resume", "--dry-run", status=None)
+    assert missing in command("restore", folder, "-b", source.address, "--resume", "--dry-run", status=3)
 
 
 @pytest.mark.parametrize("has_begun", [False, True])
@@ -289,8 +292,16 @@ def test_sequential_znodes_go_on_after_the_restored_ones(tmp_path, monkeypatch):
         assert "job-0000000005" in command("shell", "--server", new.address, "create", "-s", "/queue/job-")
 
 
+def test_only_the_znodes_of_the_saved_cluster_are_left_to_its_brokers():
+    entries = [Entry(f"/{name}/brokers/ids", b"", OPEN) for name in "ab"]
+    entries += [Entry(f"/{name}/cluster/id", encode_cluster_id(name), OPEN) for name in "ab"]
+    assert [entry.path for entry in znodes._without_brokers(entries, {"a"})] == ["/b/brokers/ids", "/b/cluster/id"]
+    assert not znodes._without_brokers(entries, {None})
+
+
 def test_quotas_are_restored_and_what_no_client_sees_is_named(tmp_path):
     with Server() as old, Server() as new:
+        command("shell", "--server", old.address, "create", "/zookeeper/note", "of-a-client")
         for arguments in (["create", "/a"], ["create", "/a/b"], ["create", "/a/b/c"], ["setquota", "-N", 1, "/a/b"]):
             command("shell", "--server", old.address, *arguments)
         command("backup", tmp_path / "all", "--coordination", old.address)
@@ -300,6 +311,9 @@ def test_quotas_are_restored_and_what_no_client_sees_is_named(tmp_path):
             assert "quota" not in output
         quotas = [command("shell", "--server", each.address, "listquota", "/a/b") for each in (old, new)]
         assert quotas[0] == quotas[1]
+        assert "of-a-client" in command("shell", "--server", new.address, "get", "/zookeeper/note")
+        nowhere = ["--coordination", f"{new.address}/no/where", "--yes"]
+        assert "the parent of /no/where does not exist" in command("restore", tmp_path / "all", *nowhere, status=1)
         below = ["--coordination", f"{new.address}/a"]
         assert "Missing: the quota of /a/b" in command("restore", tmp_path / "all", *below, "--yes", status=3)
         command("backup", tmp_path / "part", *below)
@@ -311,6 +325,8 @@ def test_topics_that_the_user_may_not_see_are_not_taken_for_none(brokers, tmp_pa
         assert "lacks the ACL Describe" in command("backup", tmp_path, "-b", closed.address, status=1)
         endpoint = ClientProperties(bootstrap_servers=closed.address)
         assert describe_unseen_groups(endpoint)
+        ends = "--from", brokers[0].address, "--to", closed.address, "--topic", "none"
+        assert "lacks the ACL Read on __corral_move" in command("move", "verify", *ends, status=1)
         assert len(describe_unseen(endpoint, ["orders*", "orders", "[ab]*"])) == 1
     assert not describe_unseen(ClientProperties(bootstrap_servers=brokers[0].address), ["*"])
     assert not describe_unseen_groups(ClientProperties(bootstrap_servers=brokers[0].address))

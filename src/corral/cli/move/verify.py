@@ -7,10 +7,9 @@ from typing import TYPE_CHECKING
 import click
 
 from corral.cli.move.clusters import ALL_TOPICS, report, two_clusters, wait_option
-from corral.move.errors import MoveError
 from corral.move.inventory import describe_absent
 from corral.move.verify.run import verify_topics
-from corral.move.verify.scope import read_scope
+from corral.move.verify.scope import read_losses, read_scope
 
 if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
@@ -24,16 +23,19 @@ def verify(
 ) -> None:
     """Read both clusters as a consumer does, and check that the target has every record of the source.
 
-    The exit status is 1 if it lacks any, also if they are only not copied yet, or if `run` has found a loss that
-    is not accepted.
+    The exit status is 1 if it lacks any, also if they are only not copied yet, or if the source has deleted records
+    before they were copied and that is not accepted.
     """
-    topics, warnings, losses, outrun = read_scope(source, target, name, None if patterns is ALL_TOPICS else patterns)
-    if not topics:
-        raise MoveError(f"no topic of {source.bootstrap_servers} matches")
+    given = None if patterns is ALL_TOPICS else patterns
+    scope = read_scope(source, target, name, given)
+    errors = [] if scope.topics else [f"no topic of {source.bootstrap_servers} matches"]
+    errors += describe_absent(source, patterns, scope.topics)
     different = 0
-    for verdict in verify_topics(source, target, topics, wait, outrun):
+    for verdict in verify_topics(source, target, scope.topics, wait, scope.outrun) if scope.topics else ():
         click.echo(verdict.text)
         report(verdict.warnings)
         different += not verdict.is_same
-    errors = [f"partitions that are not the same: {different}"] if different else []
-    report(warnings, [*describe_absent(source, patterns, topics), *errors, *losses])
+    errors += [f"partitions that are not the same: {different}"] if different else []
+    # After the comparison, which does not see what the source has deleted meanwhile.
+    losses = read_losses(source, target, scope.state, name, given, wait)
+    report(scope.warnings, [*errors, *scope.errors, *losses])

@@ -6,7 +6,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from corral.move.checkpoints.topic import write_state
-from corral.move.state import ACCEPTED, COMPACTED, PATTERN, WORKER
+from corral.move.state import ACCEPTED, COMPACTED, ENDED, PATTERN, STARTS, WORKER
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -24,9 +24,22 @@ async def write_report(target: MoveClient, move: str, worker: str, report: Repor
     await write_state(target, {(WORKER, move, worker): value})
 
 
-async def write_patterns(target: MoveClient, move: str, patterns: Iterable[str]) -> None:
-    """Store which topics a run was given."""
-    await write_state(target, {(PATTERN, move, pattern): True for pattern in patterns})
+async def write_patterns(target: MoveClient, move: str, patterns: Iterable[str], source_id: str | None) -> None:
+    """Store which topics of a cluster a run was given, after the starts of those that it has found."""
+    await write_state(target, {(PATTERN, move, pattern): source_id or "" for pattern in patterns})
+
+
+async def write_starts(target: MoveClient, move: str, starts: Mapping[TopicPartition, int]) -> None:
+    """Store where a move begins in all partitions of some topics, before it copies anything of them."""
+    entries: dict[tuple[str, ...], list[int]] = {}
+    for (topic, _), start in sorted(starts.items()):
+        entries.setdefault((STARTS, move, topic), []).append(start)
+    await write_state(target, entries)
+
+
+async def write_ended(target: MoveClient, move: str, topics: Iterable[str], *, is_ended: bool = True) -> None:
+    """Store whether a move is over for these topics, so that it loses nothing more of them."""
+    await write_state(target, {(ENDED, move, topic): is_ended for topic in topics})
 
 
 async def write_losses(target: MoveClient, move: str, losses: Iterable[Loss]) -> None:
@@ -36,7 +49,7 @@ async def write_losses(target: MoveClient, move: str, losses: Iterable[Loss]) ->
 
 async def withdraw_losses(target: MoveClient, move: str, losses: Iterable[Loss]) -> None:
     """Store that these records are not lost after all."""
-    await write_state(target, {loss.key(loss.kind, move): None for loss in losses})
+    await write_state(target, {loss.key(kind, move): None for loss in losses for kind in (loss.kind, ACCEPTED)})
 
 
 async def accept_losses(target: MoveClient, move: str, losses: Iterable[Loss]) -> None:

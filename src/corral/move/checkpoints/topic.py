@@ -36,6 +36,8 @@ SLOTS: Final = STATE_PARTITION
 id, so that a new worker fences the one before."""
 _SETTINGS: Final = {"cleanup.policy": "compact", "segment.bytes": str(16 << 20)}
 """Only closed segments are compacted, so they are small."""
+_STATE_RECORDS: Final = 200
+"""In one batch. The records of thousands of topics would exceed max.message.bytes."""
 
 
 def slot_of(topic: str, partition: int) -> int:
@@ -104,6 +106,11 @@ def read_progress(target: ClientProperties, move: str, *, settled: bool = False)
     return with_client(target, lambda client: fetch_progress(client, move, range(SLOTS), settled=settled))
 
 
+def copied_until_of(maps: Mapping[TopicPartition, OffsetMap]) -> dict[TopicPartition, int]:
+    """The offset of the source below which each partition is copied."""
+    return {partition: copied.copied_until for partition, copied in maps.items()}
+
+
 class State(NamedTuple):
     """The state records in a progress topic, by their keys."""
 
@@ -134,7 +141,8 @@ async def write_state(client: MoveClient, entries: Mapping[tuple[str, ...], Any]
     # The client may be older than the partition's leader.
     client.invalidate()
     records = [(json.dumps(key).encode(), json.dumps(value).encode()) for key, value in entries.items()]
-    batch = keyed_batch(records, time.time_ns() // 1_000_000)
-    code = (await client.produce(TopicPartition(PROGRESS_TOPIC, STATE_PARTITION), batch)).error_code
-    if code:
-        raise UnavailableError(f"cannot write to {PROGRESS_TOPIC}: {BrokerError(code)}")
+    for start in range(0, len(records), _STATE_RECORDS):
+        batch = keyed_batch(records[start : start + _STATE_RECORDS], time.time_ns() // 1_000_000)
+        code = (await client.produce(TopicPartition(PROGRESS_TOPIC, STATE_PARTITION), batch)).error_code
+        if code:
+            raise UnavailableError(f"cannot write to {PROGRESS_TOPIC}: {BrokerError(code)}")

@@ -1,19 +1,24 @@
-"""Which topics ``verify`` compares, and what it has to say about the others."""
+"""Which topics ``verify`` compares, and what it has to say beside the comparison."""
 
 from __future__ import annotations
 
+import json
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
+from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import TopicPartition
+from corral.move.client import with_client
 from corral.move.errors import MoveError
 from corral.move.inventory import PROGRESS_TOPIC, describe_absent, describe_unseen, read_cluster, read_topics
+from corral.move.losses import find_losses
 from corral.move.state import (
-    PATTERN,
     PRODUCER,
     STATE_PARTITION,
     decode_state,
     describe_losses,
     history,
+    moves_with,
     outrun_copies,
     patterns_in,
     topics_of_move,
@@ -21,7 +26,7 @@ from corral.move.state import (
 from corral.move.verify.consuming import PlainConsumer
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Iterator, Sequence
 
     from corral.kafka.client.properties import ClientProperties
     from corral.move.inventory import Topic
@@ -31,55 +36,96 @@ if TYPE_CHECKING:
 class Scope(NamedTuple):
     topics: dict[str, Topic]
     warnings: list[str]
-    losses: list[str]
-    """Errors for records that neither cluster has any more, so that no comparison finds them."""
+    errors: list[str]
     outrun: dict[TopicPartition, Spans]
     """Where a key that only the target has is a fault; see :func:`outrun_copies`."""
+    state: Entries
 
 
 def read_scope(source: ClientProperties, target: ClientProperties, move: str, patterns: Sequence[str] | None) -> Scope:
     """The topics that match; without patterns, those that the runs were given. Raises ClientError, MoveError."""
-    from confluent_kafka import KafkaException
-
     topics = read_topics(source, patterns or ["*"])
-    warnings = []
-    try:
-        state = _read_state(target)
-    except (MoveError, KafkaException) as error:
-        # The comparison does not depend on the state. Without it, more is compared.
-        state = {}
-        warnings.append(f"the topics and the losses of earlier runs are not known: {error}")
-    warnings += describe_unseen(source, patterns or patterns_in(state, move) or ["*"])
+    state, errors = _try_state(target)
+    warnings = describe_unseen(source, patterns or patterns_in(state, move) or ["*"])
     if patterns is None:
         warnings += [f"not compared: {line}" for line in describe_absent(source, patterns_in(state, move), topics)]
         given = {name: topics[name] for name in topics_of_move(state, move, list(topics))}
         if others := sorted(topics.keys() - given.keys()):
             warnings.append(f"not part of this move, and not compared: {', '.join(others)}")
         topics = given
-    # A comparison needs no name, so it is easily left out. That must not hide a loss.
-    moves = [move] if patterns_in(state, move) else sorted({key[1] for key in state if key[0] == PATTERN})
-    losses = [error for each in moves for error in describe_losses(state, each, patterns or ["*"])]
-    return Scope(topics, [*history(state, move, topics), *warnings], losses, outrun_copies(state, move))
+    warnings = [*history(state, move, topics, patterns or ["*"]), *warnings]
+    return Scope(topics, warnings, errors, outrun_copies(state, move), state)
+
+
+def read_losses(
+    source: ClientProperties,
+    target: ClientProperties,
+    state: Entries,
+    move: str,
+    patterns: Sequence[str] | None,
+    wait_s: float,
+) -> list[str]:
+    """Errors for records that neither cluster has any more. Raises ClientError, MoveError, KafkaException.
+
+    No comparison finds those, so this asks the move. Its answer can only add errors to those of the comparison.
+    """
+    is_all_own = patterns is None and patterns_in(state, move)
+    moves = {move: ["*"]} if is_all_own else moves_with(state, move, patterns or ["*"])
+    newer: Entries = {}
+
+    def read_checkpoints(name: str) -> dict[TopicPartition, int]:
+        positions: dict[TopicPartition, int] = {}
+        for key, value in dict(_read_records(target, range(STATE_PARTITION), wait_s)).items():
+            owner, topic, index, _ = json.loads(key or b"")
+            if owner == name and value:
+                partition = TopicPartition(topic, index)
+                positions[partition] = max(positions.get(partition, 0), json.loads(value)[0])
+        # A run records a loss before a checkpoint passes over it, and may have done both since the state was read.
+        nonlocal newer
+        newer = _read_state(target)
+        return positions
+
+    errors = []
+    for name, topics in moves.items():
+        found = find_losses(source, target, state, name, topics, partial(read_checkpoints, name))
+        errors += describe_losses(newer or state, name, topics, found)
+    return errors
 
 
 def is_bidirectional(source: ClientProperties, target: ClientProperties) -> bool:
     """Whether a move has copied from the target to the source. Raises ClientError."""
-    from confluent_kafka import KafkaException
-
-    try:
-        state = _read_state(source)
-    except (MoveError, KafkaException):
-        # Without the state, the comparison is stricter.
-        return False
+    # Without the state, the comparison is stricter.
+    state, _ = _try_state(source)
     target_id = read_cluster(target).cluster_id
     return any(key[0] == PRODUCER and value["from"] == target_id for key, value in state.items())
 
 
+def _try_state(cluster: ClientProperties) -> tuple[Entries, list[str]]:
+    """The state, or none and an error. A cluster that no move has written to has none, which is no error."""
+    from confluent_kafka import KafkaException
+
+    try:
+        return _read_state(cluster), []
+    except (MoveError, KafkaException) as error:
+        return {}, [f"whether the source has deleted records before they were copied is not known: {error}"]
+
+
 def _read_state(cluster: ClientProperties) -> Entries:
-    if PROGRESS_TOPIC not in read_cluster(cluster).topics:
+    # By its name, because the list of all topics leaves out those that the user may not describe.
+    (topic,) = with_client(cluster, lambda client: client.metadata([PROGRESS_TOPIC])).topics
+    if topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
         return {}
-    partition = TopicPartition(PROGRESS_TOPIC, STATE_PARTITION)
-    with PlainConsumer(cluster, wait_s=0) as consumer:
-        offsets, _ = consumer.offsets(partition)
-        records = [(each.key(), each.value()) for each in consumer.messages(partition, offsets, is_compacted=True)]
-    return decode_state(records, cluster.bootstrap_servers)
+    if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+        raise MoveError(f"this user lacks the ACL Read on {PROGRESS_TOPIC} at {cluster.bootstrap_servers}")
+    return decode_state(_read_records(cluster, [STATE_PARTITION], 0), cluster.bootstrap_servers)
+
+
+def _read_records(
+    cluster: ClientProperties, indexes: Iterable[int], wait_s: float
+) -> Iterator[tuple[bytes | None, bytes | None]]:
+    """The keys and values in some partitions of the progress topic."""
+    with PlainConsumer(cluster, wait_s) as consumer:
+        for partition in (TopicPartition(PROGRESS_TOPIC, index) for index in indexes):
+            offsets, _ = consumer.offsets(partition)
+            for message in consumer.messages(partition, offsets, is_compacted=True):
+                yield message.key(), message.value()

@@ -1,0 +1,96 @@
+"""Finds what the source has deleted before a move copied it, where no copier has come across that.
+
+Such records are in neither cluster, so no comparison finds them. Callers read the checkpoints, each in its own way.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from corral.kafka.admin.identity import fetch_identities
+from corral.move.client import with_client
+from corral.move.inventory import read_ends, read_topics
+from corral.move.state import LOST_TOPIC, Binding, Loss, binding_of, open_topics, sources_of, starts_in
+from corral.move.streams import without_purged
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Container, Mapping
+
+    from corral.kafka.client.properties import ClientProperties
+    from corral.kafka.protocol.partitions import TopicPartition
+    from corral.move.state import Entries
+
+
+def find_gone(
+    source: ClientProperties,
+    target: ClientProperties,
+    state: Entries,
+    move: str,
+    topics: Collection[str],
+    shown: Container[str],
+) -> dict[str, bool]:
+    """Whether the source has deleted or replaced each topic. It has the ``shown`` ones. Raises ClientError.
+
+    Left out are topics from other clusters, and those whose copy is deleted, too: the move is over for them.
+    """
+    if not topics:
+        return {}
+    source_id = with_client(source, lambda client: client.metadata(())).cluster_id or None
+    ours = with_client(source, lambda client: fetch_identities(client, topics))
+    theirs = with_client(target, lambda client: fetch_identities(client, topics))
+    gone = {}
+    for topic in topics:
+        bound = binding_of(state, move, topic) or Binding()
+        clusters = {bound.source.cluster_id} if bound.source.cluster_id else sources_of(state, move) or {source_id}
+        if source_id in clusters and not bound.target.conflict(theirs.get(topic), target.bootstrap_servers):
+            gone[topic] = topic not in shown or bool(bound.source.conflict(ours.get(topic), source.bootstrap_servers))
+    return gone
+
+
+def positions_of(state: Entries, move: str, checkpoints: Mapping[TopicPartition, int]) -> dict[TopicPartition, int]:
+    """The next offset to copy of each partition that a run has seen."""
+    starts = starts_in(state, move)
+    return {each: max(starts.get(each, 0), checkpoints.get(each, 0)) for each in sorted({*starts, *checkpoints})}
+
+
+def lost_with(
+    topics: Container[str], positions: Mapping[TopicPartition, int], ends: Mapping[TopicPartition, int]
+) -> list[Loss]:
+    """The losses of deleted topics. ``ends`` has the partitions that a run has watched to the last."""
+    return [
+        Loss(partition, range(position, ends.get(partition, position)), LOST_TOPIC)
+        for partition, position in positions.items()
+        if partition.topic in topics and (partition not in ends or position < ends[partition])
+    ]
+
+
+def find_losses(
+    source: ClientProperties,
+    target: ClientProperties,
+    state: Entries,
+    move: str,
+    patterns: Collection[str],
+    read_checkpoints: Callable[[], Mapping[TopicPartition, int]],
+) -> list[Loss]:
+    """What a run that began now would find lost. Raises ClientError, MoveError.
+
+    ``read_checkpoints`` tells until where each partition is copied. It is called after the source was asked, so that
+    what a run copies and the source deletes meanwhile is no loss.
+    """
+    topics = read_topics(source, names := open_topics(state, move, patterns))
+    found = find_gone(source, target, state, move, names, topics)
+    gone = {topic for topic, is_gone in found.items() if is_gone}
+    ends = read_ends(source, [topics[topic] for topic in found.keys() - gone])
+    starts = starts_in(state, move)
+    if not gone and all(first <= starts.get(partition, 0) for partition, (first, _) in ends.items()):
+        return []
+    positions = positions_of(state, move, read_checkpoints())
+    return [*find_deleted(source, positions, ends), *lost_with(gone, positions, {})]
+
+
+def find_deleted(
+    source: ClientProperties, positions: Mapping[TopicPartition, int], ends: Mapping[TopicPartition, tuple[int, int]]
+) -> list[Loss]:
+    """The offsets between the next one to copy and the source's first. Raises ClientError, MoveError."""
+    deleted = (Loss(each, range(position, ends[each][0])) for each, position in positions.items() if each in ends)
+    return without_purged(source, [loss for loss in deleted if loss.offsets])

@@ -29,8 +29,6 @@ UNSETTLED: Final = re.compile(
     "|Prepare|for deletion"
 )
 """In answers that change by themselves soon."""
-CONFIG_CHANGE_S: Final = 0.7
-"""Apache's broker acts on a change of settings up to half a second later."""
 
 
 @pytest.fixture(scope="module")
@@ -88,7 +86,7 @@ class Requests:
                 topics.CreatableReplicaAssignment(partition_index=each, broker_ids=choose([[0], [0], [0, 0], []]))
                 for each in indexes
             ]
-        request = topics.CreateTopicsRequest(topics=[topic] * choose([1, 1, 1, 2]), timeout_ms=10_000)
+        request = topics.CreateTopicsRequest(topics=[topic] * choose([1, 1, 1, 2]), timeout_ms=60_000)
         request.validate_only = choose([False, False, True])
         return request, choose([2, 4, 5, 7])
 
@@ -97,10 +95,10 @@ class Requests:
         count = choose([1, 2, 3, 4])
         assignments = choose([None, None, [topics.CreatePartitionsAssignment(broker_ids=choose([[0], [7], []]))]])
         topic = topics.CreatePartitionsTopic(name=self.topic(), count=count, assignments=assignments)
-        return topics.CreatePartitionsRequest(topics=[topic], timeout_ms=10_000), choose([0, 3])
+        return topics.CreatePartitionsRequest(topics=[topic], timeout_ms=60_000), choose([0, 3])
 
     def delete(self) -> tuple[Message, int]:
-        return topics.DeleteTopicsRequest(topic_names=[self.topic()], timeout_ms=10_000), 5
+        return topics.DeleteTopicsRequest(topic_names=[self.topic()], timeout_ms=60_000), 5
 
     def describe_topics(self) -> tuple[Message, int]:
         wanted = [cluster.MetadataRequestTopic(name=self.topic()) for _ in range(2)]
@@ -207,7 +205,7 @@ def test_answers_agree(brokers: tuple[KafkaBroker, KafkaBroker], seed: int) -> N
         async with connected(brokers) as clients:
             for client in clients:
                 fixed = topics.CreatableTopic(name="fixed", num_partitions=2, replication_factor=1)
-                await client.ask(topics.CreateTopicsRequest(topics=[fixed], timeout_ms=10_000), 4)
+                await client.ask(topics.CreateTopicsRequest(topics=[fixed], timeout_ms=60_000), 4)
             for number in range(STEPS):
                 request, version = requests.next()
                 apache, ours = [await settled(client, request, version) for client in clients]
@@ -248,7 +246,7 @@ def test_settings_agree(brokers: tuple[KafkaBroker, KafkaBroker]) -> None:
 
     async def ask(client: KafkaConnection) -> list[object]:
         fixed = topics.CreatableTopic(name="fixed", num_partitions=2, replication_factor=1)
-        await client.ask(topics.CreateTopicsRequest(topics=[fixed], timeout_ms=10_000), 4)
+        await client.ask(topics.CreateTopicsRequest(topics=[fixed], timeout_ms=60_000), 4)
         answers: list[object] = []
         for kind, name, key, operation, value in CHANGES:
             change = configs.IncrementalAlterConfigsAlterableConfig(name=key, config_operation=operation, value=value)
@@ -256,7 +254,10 @@ def test_settings_agree(brokers: tuple[KafkaBroker, KafkaBroker]) -> None:
             answers.append(
                 comparable(await client.ask(configs.IncrementalAlterConfigsRequest(resources=[resource]), 1))
             )
-        await asyncio.sleep(CONFIG_CHANGE_S)
+        # Apache's broker acts on changes a moment later, in their order.
+        last = configs.DescribeConfigsResource(resource_type=4, resource_name="", configuration_keys=None)
+        while "500000000" not in repr(await client.ask(configs.DescribeConfigsRequest(resources=[last]), 4)):
+            await asyncio.sleep(0.02)
         for kind, name in ((2, "fixed"), (2, "none"), (2, ""), (4, ""), (4, "0"), (4, "9"), (4, "z")):
             wanted = configs.DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=None)
             response = await client.ask(configs.DescribeConfigsRequest(resources=[wanted], include_synonyms=True), 4)

@@ -11,7 +11,7 @@ import pytest
 
 from corral.testing import Server
 from tests.support.interop.java_programs import classes_of
-from tests.support.interop.kafka_brokers import APACHE, CORRAL, JAVA, KafkaBroker
+from tests.support.interop.kafka_brokers import APACHE, CORRAL, JAVA, LIMIT_S, KafkaBroker
 from tests.support.interop.kafka_clients import CLIENTS, Client, GroupMember, KafkaPythonClient, Record
 from tests.support.interop.peers import GO_MODULES, HERE, KAFKA_JARS, LOOPBACK, free_port, java
 from tests.support.interop.programs import declared_checks, run_checks_at
@@ -25,7 +25,6 @@ NEWEST_JARS: Final = KAFKA_JARS.with_name("kafka-4")
 GO: Final = HERE / "go" / "kafka"
 CODECS: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 PARTITIONS: Final = 4
-LIMIT_S: Final = 60.0
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -114,7 +113,7 @@ def test_topics(client: Client, topic: str) -> None:
 
 
 def kcat(broker: KafkaBroker, *arguments: str, text: str = "") -> str:
-    command = ["kcat", "-b", broker.address, *arguments]
+    command = ["kcat", "-b", broker.address, "-m", "60", *arguments]
     done = subprocess.run(command, input=text, capture_output=True, text=True, timeout=LIMIT_S, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout

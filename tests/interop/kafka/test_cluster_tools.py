@@ -79,9 +79,11 @@ class Tools:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaCluster]:
+    # The controller would be quicker than the tool that elects leaders.
+    by_hand = {"auto_leader_rebalance_enable": "false"}
     with (
         Server(in_process=False) as zookeeper,
-        KafkaCluster(zookeeper.address, tmp_path_factory.mktemp("brokers"), [CORRAL] * 3) as cluster,
+        KafkaCluster(zookeeper.address, tmp_path_factory.mktemp("brokers"), [CORRAL] * 3, **by_hand) as cluster,
     ):
         yield cluster
 
@@ -150,18 +152,19 @@ def test_administration(cluster: KafkaCluster, tools: Tools, tmp_path: Path) -> 
     tools.run(topics, "--create", "--topic", "moved", "--replica-assignment", "0:1,1:2,2:0")
     everywhere = ["--broker-list", cluster.addresses]
     assert len(list(program("VerifiableProducer", *everywhere, "--topic", "moved", "--max-messages", "300"))) > 300
-    assert tools.run(topics, "--describe", "--under-replicated-partitions") == []
+    wait_until(lambda: not tools.run(topics, "--describe", "--under-replicated-partitions"), "all are in sync")
     cluster.brokers[0].end(signal.SIGTERM)
-    missing = tools.run(topics, "--describe", "--topic", "moved", "--under-replicated-partitions")
-    assert [line.split("\t")[2:5] for line in missing] == [
-        ["Partition: 0", "Leader: 1", "Replicas: 0,1"],
-        ["Partition: 2", "Leader: 2", "Replicas: 2,0"],
-    ]
-    assert len(tools.run(topics, "--describe", "--topic", "moved", "--under-min-isr-partitions")) == 2
+
+    def described(option: str) -> list[list[str]]:
+        return [line.split("\t")[2:5] for line in tools.run(topics, "--describe", "--topic", "moved", option)]
+
+    missing = [["Partition: 0", "Leader: 1", "Replicas: 0,1"], ["Partition: 2", "Leader: 2", "Replicas: 2,0"]]
+    for option in ("--under-replicated-partitions", "--under-min-isr-partitions"):
+        wait_until(lambda option=option: described(option) == missing, f"{option} shows {missing}")
     assert tools.run(topics, "--describe", "--unavailable-partitions") == []
     cluster.brokers[0].start()
     cluster.wait_until_in_sync()
-    assert tools.run(topics, "--describe", "--under-replicated-partitions") == []
+    wait_until(lambda: not tools.run(topics, "--describe", "--under-replicated-partitions"), "all are in sync")
 
     place = ["--topic", "moved", "--partition", "0"]
     chosen = tools.run("LeaderElectionCommand", "--election-type", "preferred", *place)
@@ -183,9 +186,9 @@ def test_administration(cluster: KafkaCluster, tools: Tools, tmp_path: Path) -> 
 
     wait_until(lambda: placement() == (2, [2, 1], [1, 2]), "the metadata show the replicas")
     for entity in ("brokers", "topics"):
-        for line in tools.run("kafka.admin.ConfigCommand", "--describe", "--entity-type", entity):
-            assert "throttled" not in line
-    assert not (cluster.brokers[0].logs / "moved-0").exists()
+        settings = ("kafka.admin.ConfigCommand", "--describe", "--entity-type", entity)
+        wait_until(lambda settings=settings: "throttled" not in str(tools.run(*settings)), "the throttle is gone")
+    wait_until(lambda: not (cluster.brokers[0].logs / "moved-0").exists(), "the old replica is deleted")
     cluster.check_replicas()
 
     checking = program(

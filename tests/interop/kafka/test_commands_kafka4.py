@@ -33,7 +33,8 @@ def test_topics_groups_and_users(tmp_path):
         run("topic produce t", "a\nb\nc\n")
         run("topic alter t -p 2 --set cleanup.policy=delete")
         wait_until(lambda: len(rows("topic describe t")) == 3)
-        assert rows("topic describe t")[0]["settings"] == {"cleanup.policy": "delete", "retention.ms": "5000000"}
+        settings = {"cleanup.policy": "delete", "retention.ms": "5000000"}
+        wait_until(lambda: rows("topic describe t")[0]["settings"] == settings)
         assert rows("topic trim t --before 1")[0]["deleted"] == 1
         assert rows("topic list") == [{"topic": "t", "partitions": 2, "replicas": 1, "records": 2}]
 

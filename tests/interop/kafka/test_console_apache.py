@@ -11,7 +11,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 from corral.console.clusters import Place
 from corral.testing import Server
 from tests.support.console.browser import browser_page, running_console
-from tests.support.interop.kafka_brokers import APACHE, LIMIT_S, KafkaBroker
+from tests.support.interop.kafka_brokers import APACHE, KafkaBroker
 from tests.support.interop.kraft_broker import KraftBroker
 from tests.support.waiting import wait_until
 
@@ -39,9 +39,6 @@ def test_every_screen_with_kafka_4(tmp_path: Path) -> None:
 
 def use_every_screen(url: str, broker: KafkaBroker, known: str) -> None:
     """``known`` is what the console knows of the broker."""
-    # Apache's broker opens its port before it serves.
-    with Producer({"bootstrap.servers": broker.address, "log_level": 0}) as client:
-        wait_until(lambda: client.list_topics(timeout=LIMIT_S).brokers, "the broker has registered")
     with browser_page() as page:
         create_topic(page, url)
         write_and_read(page, url, broker)

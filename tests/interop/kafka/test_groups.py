@@ -35,7 +35,10 @@ def run(command: Sequence[str], zookeeper: Server, directory: Path, program: Seq
     with KafkaBroker(command, f"{zookeeper.address}{directory}", directory) as broker:
 
         def restart(_: str) -> None:
-            broker.end(signal.SIGKILL if command is CORRAL else signal.SIGTERM)
+            if command is CORRAL:
+                broker.crash()
+            else:
+                broker.end(signal.SIGTERM)
             broker.start()
 
         results = run_checks_at([*program, broker.address, *arguments], restart)

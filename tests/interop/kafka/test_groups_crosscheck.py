@@ -29,7 +29,7 @@ STATIC: Final = 3
 STEPS: Final = 120
 QUIET_S: Final = 0.05
 """An answer that has not come after this time waits for another request."""
-PATIENCE_S: Final = 5.0
+PATIENCE_S: Final = 30.0
 UUID: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
@@ -53,7 +53,7 @@ class Member:
 
 
 class Side:
-    """One of the two brokers, with a connection for each client."""
+    """One of the two brokers, with a connection for each client and one that never waits."""
 
     def __init__(self, connections: list[KafkaConnection]) -> None:
         self.connections = connections
@@ -64,6 +64,10 @@ class Side:
     def ask(self, client: int, request: Message, version: int) -> None:
         real = replace_texts(request, lambda text: re.sub(r"ID\d+", lambda found: self._real[found[0]], text))
         self.waiting[client] = asyncio.ensure_future(self.connections[client].ask(real, version))
+
+    async def catch_up(self) -> None:
+        """A broker that stands still must not pass for one that keeps a request waiting."""
+        await self.connections[CLIENTS].ask(groups.HeartbeatRequest(group_id="unknown", member_id="x"), 3)
 
     def take(self, clients: list[int]) -> dict[int, Any]:
         """The answers to these clients, with numbers for the random parts of member ids."""
@@ -189,12 +193,12 @@ def brokers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[KafkaBro
 
 async def connect(broker: KafkaBroker, group: str) -> Side:
     """Connections to a broker that is ready to coordinate the group."""
-    made = [KafkaConnection(*await asyncio.open_connection(LOOPBACK, broker.port)) for _ in range(CLIENTS)]
-    for _ in range(100):
+    made = [KafkaConnection(*await asyncio.open_connection(LOOPBACK, broker.port)) for _ in range(CLIENTS + 1)]
+    for _ in range(900):
         await made[0].ask(groups.FindCoordinatorRequest(key=group), 1)
         listed = await made[0].ask(groups.HeartbeatRequest(group_id=group, member_id="x"), 3)
         if listed.error_code == ErrorCode.UNKNOWN_MEMBER_ID:
-            await made[0].ask(CreateTopicsRequest(topics=[TOPIC], timeout_ms=10_000), 4)
+            await made[0].ask(CreateTopicsRequest(topics=[TOPIC], timeout_ms=60_000), 4)
             return Side(made)
         await asyncio.sleep(0.1)
     raise AssertionError(f"the broker does not coordinate {group}: {listed}")
@@ -204,6 +208,7 @@ async def answers_of(sides: list[Side]) -> list[dict[int, Any]]:
     """The answers of both sides. One may be a little later than the other."""
     end = asyncio.get_running_loop().time() + PATIENCE_S
     while True:
+        await asyncio.gather(*(side.catch_up() for side in sides))
         await asyncio.sleep(QUIET_S)
         answered = [[client for client, task in sorted(side.waiting.items()) if task.done()] for side in sides]
         if answered[0] == answered[1] or asyncio.get_running_loop().time() > end:

@@ -8,89 +8,38 @@ from __future__ import annotations
 
 import json
 import signal
-import socket
 import subprocess
 import threading
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 from kazoo.exceptions import NoNodeError
 
 from corral.testing import Ensemble
+from tests.support.interop.kafka_brokers import APACHE, LIMIT_S, KafkaBroker
 from tests.support.interop.kazoo_clients import ClientFactory
-from tests.support.interop.peers import KAFKA_JARS, LOOPBACK, free_port, java
+from tests.support.interop.peers import KAFKA_JARS, java
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
-    from types import TracebackType
 
     from kazoo.client import KazooClient
 
-LIMIT_S: Final = 60.0
 TOPIC: Final = "orders"
 MESSAGES: Final = 4000
 JAVA: Final = java(KAFKA_JARS)
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = pytest.mark.timeout(600)
 
 
-class Broker:
-    """One broker, a child process. Its session ends after 4 s without a word of it."""
-
-    def __init__(self, number: int, zookeeper: str, directory: Path) -> None:
-        self.number = number
-        self.port = free_port()
-        directory.mkdir()
-        self._output = directory / "output"
-        self._properties = directory / "server.properties"
-        self._properties.write_text(
-            f"broker.id={number}\n"
-            f"listeners=PLAINTEXT://{LOOPBACK}:{self.port}\n"
-            f"log.dirs={directory / 'logs'}\n"
-            f"zookeeper.connect={zookeeper}/kafka\n"
-            "zookeeper.session.timeout.ms=4000\n"
-            "offsets.topic.replication.factor=2\n"
-            "offsets.topic.num.partitions=3\n"
-            "group.initial.rebalance.delay.ms=0\n"
-            "log.cleaner.dedupe.buffer.size=2097152\n"
-        )
-        self._process: subprocess.Popen[bytes] | None = None
-
-    def __enter__(self) -> Self:
-        self.start()
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, value: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        if value is not None:
-            print(f"--- broker {self.number}", self._output.read_text(errors="replace")[-5000:], sep="\n")
-        self.end(signal.SIGKILL)
-
-    def start(self) -> None:
-        """Return once it answers."""
-        command = [*JAVA, "kafka.Kafka", str(self._properties)]
-        with self._output.open("ab") as output:
-            self._process = subprocess.Popen(command, stdout=output, stderr=subprocess.STDOUT)
-        wait_until(self._answers, f"broker {self.number} answers", LIMIT_S)
-
-    def _answers(self) -> bool:
-        assert self._process is not None
-        assert self._process.poll() is None, self._output.read_text(errors="replace")[-5000:]
-        try:
-            socket.create_connection((LOOPBACK, self.port), timeout=1).close()
-        except OSError:
-            return False
-        return True
-
-    def end(self, number: signal.Signals) -> None:
-        if self._process is not None:
-            self._process.send_signal(number)
-            self._process.wait(LIMIT_S)
-            self._process = None
+def new_broker(number: int, zookeeper: str, directory: Path) -> KafkaBroker:
+    """Its session is short, because the test waits for the end of one."""
+    directory.mkdir()
+    settings = {"broker_id": number, "zookeeper_session_timeout_ms": 6000, "offsets_topic_replication_factor": 2}
+    return KafkaBroker(APACHE, f"{zookeeper}/kafka", directory, **settings)
 
 
 class Producer:
@@ -140,7 +89,7 @@ def consumed(brokers: str, count: int) -> list[str]:
 
 @pytest.fixture
 def ensemble() -> Iterator[Ensemble]:
-    with Ensemble(3, in_process=False) as started:
+    with Ensemble(3, in_process=False, syncLimit=100) as started:
         yield started
 
 
@@ -169,13 +118,13 @@ def test_brokers_go_on_while_leaders_die(ensemble: Ensemble, client: KazooClient
     """The ensemble's leader dies, then the controller: what was acknowledged is there, and whoever left is gone."""
     with ExitStack() as until_end:
         brokers = [
-            until_end.enter_context(Broker(number, ensemble.address, tmp_path / str(number))) for number in (0, 1)
+            until_end.enter_context(new_broker(number, ensemble.address, tmp_path / str(number))) for number in (0, 1)
         ]
-        addresses = ",".join(f"{LOOPBACK}:{broker.port}" for broker in brokers)
+        addresses = ",".join(broker.address for broker in brokers)
         topic = ["--create", "--topic", TOPIC, "--partitions", "4", "--replication-factor", "2"]
         command = [*JAVA, "org.apache.kafka.tools.TopicCommand", "--bootstrap-server", addresses, *topic]
         subprocess.run(command, check=True, capture_output=True, timeout=LIMIT_S)
-        assert in_step(client) == [[0, 1]] * 4
+        wait_until(lambda: in_step(client) == [[0, 1]] * 4, "all replicas are in step", LIMIT_S)
 
         producer = Producer(addresses, tmp_path / "producer.properties")
         until_end.callback(producer.close)

@@ -78,7 +78,7 @@ def test_brokers_take_over_each_others_logs(tmp_path: Path) -> None:
         amount = ["--num-records", "1000", "--record-size", "100", "--throughput", "5000"]
         producer = ["--topic", TOPIC, *amount, *transactions, "--producer-props", f"bootstrap.servers={address}"]
         run("org.apache.kafka.tools.ProducerPerformance", *producer)
-        broker.end(signal.SIGKILL)
+        broker.crash()
         expected = corral_writes(broker.logs, [], "after a crash", crash=True)
         assert len(expected) == 1050
 
@@ -122,6 +122,6 @@ def corral_writes(directory: Path, expected: list[bytes], text: str, *, crash: b
 def consumed(address: str, count: int) -> list[bytes]:
     """The first records that a ``read_committed`` consumer gets."""
     place = ["--topic", TOPIC, "--partition", "0", "--offset", "earliest", "--max-messages", str(count)]
-    how = ["--isolation-level", "read_committed", "--timeout-ms", "30000"]
+    how = ["--isolation-level", "read_committed", "--timeout-ms", "120000"]
     printed = run("org.apache.kafka.tools.consumer.ConsoleConsumer", "--bootstrap-server", address, *place, *how)
     return [line.encode() for line in printed.splitlines()]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -27,7 +26,7 @@ def brokers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[KafkaBro
 def restart(broker: Broker | KafkaBroker) -> None:
     """Kill a broker, and start it again."""
     if isinstance(broker, KafkaBroker):
-        broker.end(signal.SIGKILL)
+        broker.crash()
     else:
         broker.kill()
     broker.start()

@@ -9,7 +9,6 @@ from corral.testing import Broker, Server
 from tests.support.interop.kafka_brokers import LOGGING, KafkaBroker
 from tests.support.interop.peers import PEERS, java
 from tests.support.move.commands import LIMIT_S, read, run, write
-from tests.support.waiting import wait_until
 
 OLDEST = (*java(PEERS / "kafka-0.11"), LOGGING, "kafka.Kafka")
 
@@ -22,7 +21,6 @@ def command(broker, line):
 
 def test_a_topic_and_its_group_leave_kafka_0_11(tmp_path):
     with Server() as service, KafkaBroker(OLDEST, service.address, tmp_path) as old, Broker() as new:
-        wait_until(lambda: CliRunner().invoke(corral, ["topic", "list", "-b", old.address]).exit_code == 0)
         command(old, "topic create orders --partitions 2 --config retention.ms=7200000")
         write(old, "orders", range(60))
         write(old, "orders", range(1000, 1010), "t", aborts=True)

@@ -285,6 +285,10 @@ def test_refusals_agree(peers: list[Peer]) -> None:
                 for kind in (0, 1):
                     while (await admin.ask(groups.FindCoordinatorRequest(key="k", key_type=kind), 3)).error_code:
                         await asyncio.sleep(0.05)
+                # These fail while a coordinator still loads any of its partitions.
+                for listing in (groups.ListGroupsRequest(), transactions.ListTransactionsRequest()):
+                    while (await admin.ask(listing, 0)).error_code:
+                        await asyncio.sleep(0.05)
         differences = []
         for request, version in requests():
             apache, ours = [await peer.answer(request, version) for peer in peers]

@@ -55,6 +55,11 @@ CASES: Final = {
 }
 
 
+def patience_s(*case: str) -> int:
+    """For clients that show a refusal only by trying until their time is over."""
+    return 50 if CASES[case] == "logged in" else 3
+
+
 def with_librdkafka(address: str, mechanism: str, user: str, password: str) -> str:
     errors: list[confluent_kafka.KafkaError] = []
     client = confluent_kafka.admin.AdminClient(librdkafka_settings(address, mechanism, user, password, errors))
@@ -175,7 +180,7 @@ def test_kafka_python(broker: KafkaBroker) -> None:
         try:
             client = kafka.KafkaAdminClient(
                 bootstrap_servers=broker.address,
-                bootstrap_timeout_ms=5000,
+                bootstrap_timeout_ms=1000 * patience_s(mechanism, user, password),
                 security_protocol="SASL_SSL",
                 ssl_cafile=str(TRUST),
                 sasl_mechanism=mechanism,
@@ -197,7 +202,7 @@ def test_kcat(broker: KafkaBroker) -> None:
 
     def log_in(mechanism: str, user: str, password: str) -> bool:
         settings = librdkafka_settings(broker.address, mechanism, user, password, [])
-        command = ["kcat", "-L", "-m", "5"]
+        command = ["kcat", "-L", "-m", str(patience_s(mechanism, user, password))]
         for key, value in settings.items():
             command += [] if key in ("error_cb", "log_level") else ["-X", f"{key}={value}"]
         return not subprocess.run(command, capture_output=True, timeout=LIMIT_S, check=False).returncode

@@ -10,13 +10,14 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
 import pytest
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, ConsumerGroupState, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from corral.testing import Server
 from tests.support.interop.java_programs import classes_of
 from tests.support.interop.kafka_brokers import CORRAL, LIMIT_S, KafkaBroker
 from tests.support.interop.peers import KAFKA_JARS, java
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -75,6 +76,11 @@ class Instance:
         self._process.wait(LIMIT_S)
 
 
+def is_empty(admin: AdminClient, group: str) -> bool:
+    listed = admin.list_consumer_groups(request_timeout=LIMIT_S).result().valid
+    return any(each.group_id == group and each.state == ConsumerGroupState.EMPTY for each in listed)
+
+
 @pytest.mark.parametrize("protocol", ["classic", "streams"])
 def test_an_application_with_an_instance_that_is_killed(broker: KafkaBroker, tmp_path: Path, protocol: str) -> None:
     """Each word is counted once, also if another instance takes over. Then the application can be reset."""
@@ -109,7 +115,9 @@ def test_an_application_with_an_instance_that_is_killed(broker: KafkaBroker, tmp
 
     made = {name for name in admin.list_topics(timeout=LIMIT_S).topics if name.startswith("words-")}
     assert made == {"words-words-repartition", "words-KSTREAM-AGGREGATE-STATE-STORE-0000000003-changelog"}
-    reset = ["org.apache.kafka.tools.StreamsResetter", "--bootstrap-server", broker.address, "--force"]
+    # With --force, the tool fails if the last session expires while it runs.
+    wait_until(lambda: is_empty(admin, "words"), "the sessions of the instances have expired")
+    reset = ["org.apache.kafka.tools.StreamsResetter", "--bootstrap-server", broker.address]
     arguments = ["--application-id", "words", "--input-topics", "lines"]
     subprocess.run([*program, *reset, *arguments], check=True, timeout=LIMIT_S)
     assert made.isdisjoint(admin.list_topics(timeout=LIMIT_S).topics)

@@ -74,8 +74,8 @@ COMMANDS: Final = [
     f"{TOPICS} --list",
 ]
 
-CHANGE_MS: Final = 700
-"""Apache's broker acts on a change of settings up to half a second later."""
+AWAITED: Final = ("log.segment.bytes=2000000", "log.retention.ms=90000000")
+"""Apache's broker acts on a change of its own settings a moment later. It reads all others from ZooKeeper."""
 
 _VARIABLE: Final = (
     (r"TopicId: \S+", "TopicId: ID"),
@@ -108,8 +108,8 @@ def outputs(program: list[str], broker: KafkaBroker, directory: Path) -> list[st
     for command in COMMANDS:
         tool, *words = command.split()
         commands.append("\t".join([tool, "--bootstrap-server", broker.address, *words]))
-        if tool == CONFIGS and words[0] == "--alter":
-            commands.append(f"pause\t{CHANGE_MS}")
+        if words[-1] in AWAITED:
+            commands.append(f"await\t{broker.address}\t0\t{words[-1]}")
     (directory / "commands").write_text("\n".join(commands))
     done = subprocess.run(
         [*program, "commands"], cwd=directory, capture_output=True, text=True, timeout=200, check=True

@@ -45,7 +45,8 @@ def test_transactions(zookeeper: Server, tmp_path: Path, first: Sequence[str], t
     """The broker is replaced in the middle of a transaction; Corral's is killed when it replaces itself."""
     program = compiled("KafkaTransactions", jars)
     results = {}
-    with KafkaBroker(first, f"{zookeeper.address}{tmp_path}", tmp_path) as broker:
+    often = {"transaction_abort_timed_out_transaction_cleanup_interval_ms": 500}
+    with KafkaBroker(first, f"{zookeeper.address}{tmp_path}", tmp_path, **often) as broker:
         errors = (tmp_path / "errors").open("w")
         with (
             errors,
@@ -57,7 +58,10 @@ def test_transactions(zookeeper: Server, tmp_path: Path, first: Sequence[str], t
             assert process.stdout is not None
             for line in process.stdout:
                 if line == "? restart\n":
-                    broker.end(signal.SIGKILL if first is then is CORRAL else signal.SIGTERM)
+                    if first is then is CORRAL:
+                        broker.crash()
+                    else:
+                        broker.end(signal.SIGTERM)
                     broker.command = then
                     broker.start()
                     process.stdin.write("done\n")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import signal
 import socket
@@ -9,7 +10,10 @@ import subprocess
 import sys
 from typing import TYPE_CHECKING, Final, Self
 
+from corral import sync
+from corral.kafka.protocol.messages.cluster import MetadataRequest
 from tests.support.interop.peers import HERE, KAFKA_JARS, LOOPBACK, free_port, java
+from tests.support.kafka.running_broker import KafkaConnection
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -18,7 +22,8 @@ if TYPE_CHECKING:
     from types import TracebackType
 
 LIMIT_S: Final = 240.0
-SESSION_TIMEOUT_MS: Final = 4000
+SESSION_TIMEOUT_MS: Final = 30_000
+"""It outlasts the stalls of a busy machine. A broker that loses its session changes leaders and their epochs."""
 _TOO_EARLY: Final = "KeeperErrorCode = NodeExists"
 """What Apache's broker says when it ends because the session of its last life, which was killed, has not expired."""
 JAVA: Final = HERE / "java"
@@ -52,6 +57,7 @@ class KafkaBroker:
         self.logs = directory / "logs"
         self.command = command
         """Another one can take over the data while the broker is stopped."""
+        self._zookeeper = zookeeper
         self._output = directory / "output"
         self.properties = directory / "server.properties"
         own = {
@@ -60,6 +66,7 @@ class KafkaBroker:
             "log.dirs": self.logs,
             "zookeeper.connect": zookeeper,
             "zookeeper.session.timeout.ms": SESSION_TIMEOUT_MS,
+            "zookeeper.connection.timeout.ms": int(LIMIT_S * 1000),
             "offsets.topic.replication.factor": 1,
             "offsets.topic.num.partitions": 3,
             "transaction.state.log.replication.factor": 1,
@@ -97,6 +104,9 @@ class KafkaBroker:
 
     def wait_until_ready(self) -> None:
         wait_until(self._answers, "the broker answers", LIMIT_S)
+        # With such a map, the listener may ask for a login.
+        if "listener.security.protocol.map" not in self.properties.read_text():
+            wait_until(lambda: asyncio.run(self._knows_cluster()), "the broker knows its cluster", LIMIT_S)
 
     def launch(self) -> None:
         with self._output.open("ab") as output:
@@ -117,6 +127,12 @@ class KafkaBroker:
             return False
         return True
 
+    async def _knows_cluster(self) -> bool:
+        """Apache's broker opens its port before the controller has told it anything."""
+        async with KafkaConnection(*await asyncio.open_connection(self.host, self.port)) as client:
+            answer = await client.ask(MetadataRequest(topics=[]), 4)
+        return answer.controller_id >= 0 and any(each.port == self.port for each in answer.brokers)
+
     @property
     def is_running(self) -> bool:
         """Whether the process has not ended."""
@@ -126,6 +142,13 @@ class KafkaBroker:
         """Pause the process, or let it go on."""
         assert self._process is not None
         self._process.send_signal(number)
+
+    def crash(self) -> None:
+        """Kill the only broker of a cluster. Its next start need not wait until its session has expired."""
+        self.end(signal.SIGKILL)
+        with sync.connect(self._zookeeper) as client:
+            for path in ("/controller", "/brokers/ids/0"):
+                client.delete(path)
 
     def end(self, number: signal.Signals) -> None:
         """Send a signal, and wait until the process has ended."""

@@ -29,6 +29,8 @@ REPLICATED: Final = {
     "transaction.state.log.replication.factor": 3,
     "transaction.state.log.min.isr": 2,
     "replica.lag.time.max.ms": 5000,
+    # A broker that is killed must be missed soon.
+    "zookeeper.session.timeout.ms": 4000,
 }
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 from typing import TYPE_CHECKING, Final
 
-from tests.support.interop.kafka_brokers import KafkaBroker
+from tests.support.interop.kafka_brokers import LIMIT_S, SESSION_TIMEOUT_MS, KafkaBroker
 from tests.support.interop.peers import KAFKA_JARS, LOOPBACK, free_port, java
 
 if TYPE_CHECKING:
@@ -28,6 +28,8 @@ class KraftBroker(KafkaBroker):
             node_id=0,
             controller_quorum_voters=f"0@{controller}",
             controller_listener_names="CONTROLLER",
+            broker_session_timeout_ms=SESSION_TIMEOUT_MS,
+            initial_broker_registration_timeout_ms=int(LIMIT_S * 1000),
             share_coordinator_state_topic_replication_factor=1,
             share_coordinator_state_topic_min_isr=1,
             **settings,

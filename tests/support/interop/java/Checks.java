@@ -66,7 +66,7 @@ final class Checks {
         }
     }
 
-    /** Calls until the condition holds; fails after twenty seconds. */
+    /** Calls until the condition holds; fails after 90 s. */
     static void eventually(String what, Condition condition) throws Exception {
         long deadline = System.nanoTime() + 90_000_000_000L;
         while (!condition.holds()) {

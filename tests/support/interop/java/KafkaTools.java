@@ -3,14 +3,18 @@ import java.lang.reflect.InvocationTargetException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Arrays;
+import java.util.List;
+import java.util.Map;
+import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.utils.Exit;
 
 /**
  * Runs many of Kafka's command-line tools in one JVM, which would otherwise spend most of the time on starting.
  *
  * <p>The argument is a file with one command a line: the class of a tool and its arguments, with tabs between them. The
- * output of each follows the command and ends with its exit status. The command "pause" waits some milliseconds. From
- * /dev/stdin, commands are run as they come.
+ * output of each follows the command and ends with its exit status. The command "await ADDRESS BROKER KEY=VALUE"
+ * waits until a broker has a setting. From /dev/stdin, commands are run as they come.
  */
 public final class KafkaTools {
     /** Thrown where a tool wants to end the JVM. Some tools catch it themselves, and then want to end once more. */
@@ -43,8 +47,8 @@ public final class KafkaTools {
         BufferedReader commands = Files.newBufferedReader(Path.of(arguments[0]));
         for (String line = commands.readLine(); line != null; line = commands.readLine()) {
             String[] words = line.split("\t");
-            if (words[0].equals("pause")) {
-                Thread.sleep(Long.parseLong(words[1]));
+            if (words[0].equals("await")) {
+                await(words[1], new ConfigResource(ConfigResource.Type.BROKER, words[2]), words[3]);
                 continue;
             }
             System.out.println("$ " + line.replace('\t', ' '));
@@ -52,6 +56,15 @@ public final class KafkaTools {
         }
         System.out.flush();
         Runtime.getRuntime().halt(0);
+    }
+
+    private static void await(String address, ConfigResource broker, String setting) throws Exception {
+        try (Admin admin = Admin.create(Map.of("bootstrap.servers", address))) {
+            while (admin.describeConfigs(List.of(broker)).all().get().get(broker).entries().stream()
+                    .noneMatch(each -> setting.equals(each.name() + "=" + each.value()))) {
+                Thread.sleep(20);
+            }
+        }
     }
 
     private static int run(String[] words) throws Exception {

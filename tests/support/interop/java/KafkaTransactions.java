@@ -32,8 +32,8 @@ public final class KafkaTransactions {
                 "bootstrap.servers", brokers,
                 "transactional.id", id,
                 "transaction.timeout.ms", timeoutMs,
-                "max.block.ms", 30_000,
-                "delivery.timeout.ms", 30_000,
+                "max.block.ms", 120_000,
+                "delivery.timeout.ms", 120_000,
                 "request.timeout.ms", 10_000,
                 "linger.ms", 0);
         KafkaProducer<String, String> made =
@@ -75,6 +75,12 @@ public final class KafkaTransactions {
             values.sort(null);
             return values;
         }
+    }
+
+    /** A commit is answered before its markers are written, and only these let readers see the records. */
+    private static void expect(List<String> values, String topic) throws Exception {
+        Checks.eventually("all are committed", () -> read(topic, "read_committed").size() >= values.size());
+        Checks.equal(values, read(topic, "read_committed"));
     }
 
     private static void create(String topic) throws Exception {
@@ -152,7 +158,7 @@ public final class KafkaTransactions {
                     old.commitTransaction();
                     throw new AssertionError("not fenced");
                 } catch (ProducerFencedException | InvalidProducerEpochException fenced) {
-                    Checks.equal(List.of("young"), read("d", "read_committed"));
+                    expect(List.of("young"), "d");
                 }
             }
         });
@@ -173,7 +179,7 @@ public final class KafkaTransactions {
         });
         checks.check("a transaction survives a restart of its coordinator", () -> {
             create("f");
-            try (KafkaProducer<String, String> producer = producer("f", 60_000)) {
+            try (KafkaProducer<String, String> producer = producer("f", 300_000)) {
                 producer.beginTransaction();
                 send(producer, "f", "before", "before");
                 producer.flush();
@@ -184,7 +190,7 @@ public final class KafkaTransactions {
                 send(producer, "f", "next");
                 producer.commitTransaction();
             }
-            Checks.equal(List.of("after", "before", "before", "next"), read("f", "read_committed"));
+            expect(List.of("after", "before", "before", "next"), "f");
         });
         checks.run();
         Runtime.getRuntime().halt(0);

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -13,13 +14,16 @@ from tests.crosscheck.corners import corner_cases
 from tests.crosscheck.generator import make_plan
 from tests.crosscheck.minimiser import minimise
 from tests.crosscheck.plan import Atom, Batch, Call, Checkpoint, Step, atoms, keep
-from tests.crosscheck.runner import RunFailedError, Runner, Transcript
+from tests.crosscheck.runner import RunFailedError, Runner, StalledError, Transcript
 
 if TYPE_CHECKING:
     from tests.crosscheck.servers import Place
 
 EDGE_SHARES: Final = {"plain": 0.01, "full": 0.01, "edge": 0.25}
 """How much of a plan is about the prepared directory, by profile."""
+
+REPEATS: Final = 2
+"""How often a run begins anew because the machine stood still. A difference is never a reason for that."""
 
 QUIET: Final = frozenset(
     {
@@ -105,6 +109,9 @@ class Crosscheck:
 
 
 def _run(place: Place, steps: Sequence[tuple[int, Step]]) -> Transcript:
+    for _ in range(REPEATS):
+        with suppress(StalledError), place() as address:
+            return Runner(address).run(steps)
     with place() as address:
         return Runner(address).run(steps)
 

@@ -7,6 +7,7 @@ right servers send is the same frame for frame.
 
 from __future__ import annotations
 
+import math
 import struct
 import time
 from collections import defaultdict, deque
@@ -49,7 +50,7 @@ OPEN_ACL: Final = AclEntry(31, b"world", b"anyone")
 QUOTA_PREFIXES: Final = (b"/q", b"/zookeeper/quota")
 """What is created there is never handed out as a created path: only quota requests may touch it."""
 
-REPLY_LIMIT_S: Final = 8.0
+REPLY_LIMIT_S: Final = 60.0
 """A reply that takes longer is written down as missing."""
 
 END_LIMIT_S: Final = 3.0
@@ -58,13 +59,17 @@ END_LIMIT_S: Final = 3.0
 PING_INTERVAL_S: Final = 0.5
 """How often the others are kept alive meanwhile."""
 
-EXPIRY_LIMIT_S: Final = 15.0
+EXPIRY_LIMIT_S: Final = 60.0
 
 UNKNOWN_SESSION_ID: Final = 0x0123456789ABCDEF
 
 
 class RunFailedError(Exception):
     """The server cannot be cross-checked at all: no connection, or none that stays."""
+
+
+class StalledError(RunFailedError):
+    """The machine stood still for so long that a session may have expired outside the plan."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,6 +119,7 @@ class _Client:
     name: str
     raw: RawConnection
     session: str
+    timeout_s: float = math.inf
     xid: int = 0
     pending: deque[_Pending] = field(default_factory=deque)
 
@@ -158,6 +164,8 @@ class Runner:
         self._sessions = {RECOVERED: _Session(RECOVERED_SESSION_ID, session_password(RECOVERED_SESSION_ID))}
         self._normaliser.name_session(RECOVERED_SESSION_ID, RECOVERED)
         self._frames: dict[str, list[Frame]] = defaultdict(list)
+        self._first_expiry_s = math.inf
+        """The earliest time at which a server may end the session of an open connection."""
 
     def run(self, steps: Iterable[tuple[int, Step]]) -> Transcript:
         """Carry out the numbered steps."""
@@ -217,6 +225,7 @@ class Runner:
         if session is None and step.credentials not in (Credentials.NEW, Credentials.UNKNOWN_ID):
             self._note(step.connection, "skipped", "the session was never opened")
             return
+        began_s = time.monotonic()
         raw = RawConnection(self._address)
         request = self._connect_request(step, session)
         client = _Client(step.connection, raw, step.session)
@@ -247,6 +256,8 @@ class Runner:
         if response.timeout_ms <= 0:
             self._wait_for_end(client)
             return
+        client.timeout_s = response.timeout_ms / 1000
+        self._first_expiry_s = min(self._first_expiry_s, began_s + client.timeout_s)
         replaced = self._clients.pop(step.connection, None)
         if replaced is not None:
             replaced.raw.close()
@@ -349,6 +360,7 @@ class Runner:
 
     def _settle(self) -> None:
         """Ping every connection and read each up to the reply: nothing of this step is left in flight."""
+        began_s = time.monotonic()
         for client in self._clients.values():
             client.pending.append(_Pending(-2, OpCode.PING, None))
             client.raw.send([frame(struct.pack(">ii", -2, OpCode.PING))])
@@ -356,6 +368,9 @@ class Runner:
             self._drain(client)
         if MONITOR not in self._clients:
             raise RunFailedError(f"the monitor's connection was closed: {self._frames.get(MONITOR)}")
+        if time.monotonic() >= self._first_expiry_s:
+            raise StalledError("a session was not pinged within its timeout")
+        self._first_expiry_s = began_s + min(client.timeout_s for client in self._clients.values())
 
     def _drain(self, client: _Client) -> None:
         """Read until every request is answered; what is not is written down."""

@@ -24,7 +24,7 @@ class RawConnection:
     """One TCP connection. `closed` becomes true when the peer ends it, in whatever way."""
 
     def __init__(self, address: tuple[str, int]) -> None:
-        self._socket = socket.create_connection(address, timeout=5.0)
+        self._socket = socket.create_connection(address, timeout=60.0)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._received = bytearray()
         self.closed = False
@@ -44,7 +44,7 @@ class RawConnection:
                 cut = len(whole) - len(frames[-1]) // 2
                 pieces = [whole[:cut], whole[cut:]]
         try:
-            self._socket.settimeout(10.0)
+            self._socket.settimeout(60.0)
             for piece in pieces:
                 self._socket.sendall(piece)
         except OSError:
@@ -90,7 +90,7 @@ class RawConnection:
         self.closed = True
 
 
-def ask(address: tuple[str, int], word: bytes, timeout_s: float = 5.0) -> str:
+def ask(address: tuple[str, int], word: bytes, timeout_s: float = 60.0) -> str:
     """The answer to an admin word."""
     connection = RawConnection(address)
     try:

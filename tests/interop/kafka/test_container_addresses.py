@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.support.interop.networks import Namespaces
-from tests.support.interop.peers import START_LIMIT_S, ApacheServer, CorralServer
+from tests.support.interop.peers import PROBE_LIMIT_S, START_LIMIT_S, ApacheServer, CorralServer
 from tests.support.interop.real_ensemble import SETTINGS, RealEnsemble
 from tests.support.waiting import wait_until
 
@@ -42,7 +42,7 @@ class Containers(RealEnsemble):
 
 def answers(member):
     try:
-        return member.four_letter_word("srvr")
+        return member.four_letter_word("srvr", PROBE_LIMIT_S)
     except OSError:
         return False
 

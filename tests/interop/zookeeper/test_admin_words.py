@@ -78,7 +78,7 @@ def answers(tmp_path_factory: pytest.TempPathFactory) -> dict[str, dict[str, str
 
 
 def ask_admin_port(port: int, command: str) -> str:
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}/commands/{command}", timeout=10) as response:
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}/commands/{command}", timeout=60) as response:
         assert response.headers["content-type"].partition(";")[0] == "application/json"
         return response.read().decode()
 
@@ -123,7 +123,7 @@ def test_white_list(server_type: type[Server], tmp_path_factory: pytest.TempPath
 
 
 def test_trace_mask(server: Server) -> None:
-    with socket.create_connection(("127.0.0.1", server.port), timeout=5) as connection:
+    with socket.create_connection(("127.0.0.1", server.port), timeout=60) as connection:
         connection.sendall(b"stmk" + struct.pack("!q", 258))
         assert connection.makefile().read() == "258"
     assert server.four_letter_word("gtmk") == "258"

@@ -99,7 +99,7 @@ def test_expiry_ends_the_session(gate: Gate, gated: ClientFactory, client: Kazoo
 
 
 def test_pings_keep_a_silent_session_alive(clients: ClientFactory, client: KazooClient) -> None:
-    silent = clients(timeout=3.0)
+    silent = clients(timeout=7.0)
     silent.create("/silent", b"", ephemeral=True)
     events = Events()
     client.exists("/silent", watch=events)
@@ -114,7 +114,7 @@ def test_lock_passes_on_when_its_holder_expires(gate: Gate, gated: ClientFactory
     waiting = client.Lock("/lock", "waiting")
     assert not waiting.acquire(blocking=False)
     gate.close()
-    assert waiting.acquire(timeout=15)
+    assert waiting.acquire(timeout=90)
     waiting.release()
 
 

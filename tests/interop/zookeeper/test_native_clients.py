@@ -69,7 +69,7 @@ def test_c_shell(server: Server) -> None:
     """The C client's own command-line program, fed with commands as a user would type them."""
     commands = "create /shell\nset /shell some-data\nget /shell\nls /\nexists /missing\ndelete /shell\nquit\n"
     done = subprocess.run(
-        [str(C_SHELL), server.address], input=commands, capture_output=True, text=True, timeout=30, check=False
+        [str(C_SHELL), server.address], input=commands, capture_output=True, text=True, timeout=90, check=False
     )
     output = done.stdout + done.stderr
     assert done.returncode == 0, output

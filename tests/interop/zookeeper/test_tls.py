@@ -45,9 +45,9 @@ def test_zookeepers_shell(stores: Path) -> None:
         "ssl.trustStore.password": "corral-test",
     }
     with Server(properties=settings) as server:
-        command = [*SHELL, "-server", str(server.address), "-timeout", "3000", "-client-configuration"]
+        command = [*SHELL, "-server", str(server.address), "-client-configuration"]
         assert "x509: CN=alice,O=Corral" in run([*command, str(own / "alice-zookeeper.properties"), "whoami"])
-        refused = run([*command, str(stores / "foreign" / "alice-zookeeper.properties"), "whoami"])
+        refused = run([*command, str(stores / "foreign" / "alice-zookeeper.properties"), "-timeout", "3000", "whoami"])
         assert "CN=alice" not in refused
 
 
@@ -64,7 +64,8 @@ def test_kafkas_tools(stores: Path) -> None:
     with Broker(properties=settings) as broker:
         server = ["--bootstrap-server", str(broker.address), "--topic", "t"]
         mine = str(own / "alice-kafka.properties")
-        run([*KAFKA, "kafka.tools.ConsoleProducer", *server, "--producer.config", mine], "one\ntwo\n")
+        producer = [*KAFKA, "kafka.tools.ConsoleProducer", *server, "--request-timeout-ms", "60000"]
+        run([*producer, "--producer.config", mine], "one\ntwo\n")
         consumer = [*KAFKA, "org.apache.kafka.tools.consumer.ConsoleConsumer", *server, "--from-beginning"]
         limits = ["--max-messages", "2", "--timeout-ms"]
         assert "one\ntwo\n" in run([*consumer, *limits, "60000", "--consumer.config", mine])

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from tests.support.interop.peers import ApacheServer, four_letter_word
+from tests.support.interop.peers import PROBE_LIMIT_S, ApacheServer, four_letter_word
 from tests.support.quorum.dynamic_files import WrittenMembers
 
 PATIENCE_S = 200
@@ -57,7 +57,7 @@ class BothKinds(WrittenMembers):
 
     async def mode(self, sid: int) -> str:
         try:
-            answer = await asyncio.to_thread(four_letter_word, self.ports[sid], "srvr")
+            answer = await asyncio.to_thread(four_letter_word, self.ports[sid], "srvr", PROBE_LIMIT_S)
         except OSError:
             return "down"
         return next((line.removeprefix("Mode: ") for line in answer.splitlines() if line.startswith("Mode: ")), "down")

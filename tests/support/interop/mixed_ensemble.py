@@ -9,7 +9,7 @@ from pathlib import Path
 
 import corral
 from corral.client import Client
-from tests.support.interop.peers import Apache38Server, ApacheServer, four_letter_word
+from tests.support.interop.peers import PROBE_LIMIT_S, Apache38Server, ApacheServer, four_letter_word
 from tests.support.quorum.members import Members
 
 PATIENCE_S = 280
@@ -60,7 +60,7 @@ class Mixed(Members):
 
     async def mode(self, sid: int) -> str:
         try:
-            answer = await asyncio.to_thread(four_letter_word, self.ports[sid], "srvr")
+            answer = await asyncio.to_thread(four_letter_word, self.ports[sid], "srvr", PROBE_LIMIT_S)
         except OSError:
             return "down"
         return next((line.removeprefix("Mode: ") for line in answer.splitlines() if line.startswith("Mode: ")), "down")

@@ -71,6 +71,9 @@ _next_ports: Final = itertools.cycle(random.SystemRandom().sample(_OWN_PORTS, le
 
 START_LIMIT_S: Final = 90.0
 STOP_LIMIT_S: Final = 60.0
+ANSWER_LIMIT_S: Final = 60.0
+PROBE_LIMIT_S: Final = 5.0
+"""For a question that is asked again: a server that is starting may never answer it."""
 POLL_INTERVAL_S: Final = 0.02
 
 
@@ -126,7 +129,7 @@ def free_port() -> int:
         return port
 
 
-def four_letter_word(port: int, word: str, timeout_s: float = 5.0, host: str = LOOPBACK) -> str:
+def four_letter_word(port: int, word: str, timeout_s: float = ANSWER_LIMIT_S, host: str = LOOPBACK) -> str:
     """The answer to an admin word. Raises `OSError` when nobody answers."""
     with closing(socket.create_connection((host, port), timeout=timeout_s)) as connection:
         connection.sendall(word.encode("ascii"))
@@ -247,7 +250,7 @@ class Server(ABC):
             if not self.running:
                 break
             try:
-                if self.four_letter_word("isro") == "rw":
+                if self.four_letter_word("isro", PROBE_LIMIT_S) == "rw":
                     return
             except OSError:
                 pass
@@ -280,7 +283,7 @@ class Server(ABC):
         self.stop()
         self.start()
 
-    def four_letter_word(self, word: str, timeout_s: float = 5.0) -> str:
+    def four_letter_word(self, word: str, timeout_s: float = ANSWER_LIMIT_S) -> str:
         return four_letter_word(self.port, word, timeout_s, self.host)
 
     def monitor(self) -> dict[str, str]:

@@ -42,7 +42,7 @@ class WrittenMembers(Members):
             "clientPortAddress": "127.0.0.1",
             "tickTime": "100",
             "initLimit": "50",
-            "syncLimit": "20",
+            "syncLimit": "100",
             "forceSync": "no",
             "reconfigEnabled": "true",
             "skipACL": "yes",

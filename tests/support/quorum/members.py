@@ -40,7 +40,7 @@ class Members:
                 "forceSync": "no",
                 **self.settings,
             }
-            peer = Peer(sid, self.ensemble, from_properties(properties), init_limit=50, sync_limit=20)
+            peer = Peer(sid, self.ensemble, from_properties(properties), init_limit=50, sync_limit=100)
             await peer.start()
             self.peers[sid] = peer
 

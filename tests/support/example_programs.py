@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 EXAMPLES = REPOSITORY / "examples"
-PATIENCE_S = 30.0
+PATIENCE_S = 90.0
 
 
 class Program:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 REALM: Final = "CORRAL.TEST"
 PROGRAMS: Final = "/usr/sbin"
-_START_LIMIT_S: Final = 20
+_START_LIMIT_S: Final = 90
 
 
 def is_installed() -> bool:
@@ -84,7 +84,7 @@ def running_kdc(directory: Path, port: int) -> Iterator[Kdc]:
         yield kdc
     finally:
         process.terminate()
-        process.wait(10)
+        process.wait(60)
         for name, text in before.items():
             if text is None:
                 del os.environ[name]

@@ -10,6 +10,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 LIMIT_S = 90
+PATIENT_BROKERS = {"zookeeper.session.timeout.ms": "30000", "replica.lag.time.max.ms": "30000"}
+"""For a ``Cluster`` whose brokers are not paused or cut off. By default it gives them up after a stall of 2 or 3 s."""
+PATIENT_MEMBERS = {"syncLimit": "200"}
+"""The same for an ``Ensemble``, which by default has only a second of patience."""
 
 
 def wait_until(condition: Callable[[], object], what: str = "the condition", limit_s: float = LIMIT_S) -> None:

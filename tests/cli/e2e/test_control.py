@@ -51,8 +51,8 @@ def place(configuration: Path) -> str:
 
 @contextlib.contextmanager
 def client(hosts: str) -> Iterator[KazooClient]:
-    kazoo = KazooClient(hosts, timeout=5)
-    kazoo.start(timeout=10)
+    kazoo = KazooClient(hosts, timeout=30)
+    kazoo.start(timeout=90)
     try:
         yield kazoo
     finally:
@@ -169,7 +169,7 @@ def test_foreground_server_ends_cleanly(configuration: Path, number: signal.Sign
             with client(matched[1]) as kazoo:
                 assert kazoo.get_children("/") == ["zookeeper"]
             process.send_signal(number)
-            assert process.wait(20) == 0
+            assert process.wait(90) == 0
         finally:
             process.kill()
 

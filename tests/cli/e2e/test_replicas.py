@@ -17,7 +17,7 @@ from corral.kafka.admin.replicas import Reassignment
 from corral.kafka.client.properties import ClientProperties
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.testing import Cluster
-from tests.support.waiting import wait_until
+from tests.support.waiting import PATIENT_BROKERS, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
-    with Cluster(brokers=4) as cluster:
+    with Cluster(brokers=4, properties=PATIENT_BROKERS) as cluster:
         yield cluster
 
 

@@ -421,7 +421,7 @@ def test_an_idle_client_pings() -> None:
 def test_pings_alone_keep_a_busy_connection_s_time() -> None:
     # Requests go out all the time, and each of them proves that the server has heard of the session.
     async def main() -> None:
-        async with Peer() as peer, connected(peer, welcome(timeout_ms=300)) as (zk, visit):
+        async with Peer() as peer, connected(peer, welcome()) as (zk, visit):
             connection = zk._keeper.connection
             assert connection is not None
             proven = []

@@ -136,7 +136,7 @@ def test_a_screen_says_while_its_data_is_old(page: Page) -> None:
         warning = page.get_by_text("Not updated since")
         warning.wait_for()
         broker.start()
-        warning.wait_for(state="hidden", timeout=60_000)
+        warning.wait_for(state="hidden")
 
 
 def test_a_queue_shows_what_became_of_its_records(broker: Broker, url: str, page: Page) -> None:

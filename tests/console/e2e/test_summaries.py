@@ -8,14 +8,14 @@ from corral.console.clusters import Place
 from corral.testing import Cluster
 from tests.support.console.browser import browser_page, running_console
 from tests.support.console.visitor import Visitor
-from tests.support.waiting import wait_until
+from tests.support.waiting import PATIENT_BROKERS, wait_until
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")
 def cluster():
-    with Cluster(3) as cluster:
+    with Cluster(3, properties=PATIENT_BROKERS) as cluster:
         yield cluster
 
 

@@ -12,6 +12,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from corral.console.clusters import Place
 from corral.testing import Broker, Cluster
 from tests.support.console.browser import browser_page, running_console
+from tests.support.waiting import PATIENT_BROKERS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -23,7 +24,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
-    with Cluster(3) as cluster:
+    with Cluster(3, properties=PATIENT_BROKERS) as cluster:
         yield cluster
 
 

@@ -14,6 +14,7 @@ from corral.console.clusters import Place
 from corral.testing import Ensemble
 from tests.support.console.beside import server_with_console
 from tests.support.console.browser import browser_page, running_console
+from tests.support.waiting import PATIENT_MEMBERS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -243,7 +244,7 @@ def test_sessions_can_be_ended(service: ServedBeside, page: Page) -> None:
 
 
 def test_ensemble_without_a_member(page: Page) -> None:
-    words = {"4lw.commands.whitelist": "*"}
+    words = {"4lw.commands.whitelist": "*", **PATIENT_MEMBERS}
     with Ensemble(3, properties=words) as ensemble, running_console(Place("shop", ensemble.address)) as url:
         page.goto(f"{url}#/shop/health")
         page.get_by_text("All 3 voting servers serve. One more may fail.").wait_for()

@@ -11,6 +11,7 @@ from tests.support.interop.java_programs import compiled
 from tests.support.interop.kafka_brokers import JAVA
 from tests.support.interop.peers import KAFKA_JARS
 from tests.support.interop.programs import declared_checks, run_checks_at
+from tests.support.waiting import PATIENT_BROKERS
 
 NEWEST_JARS: Final = KAFKA_JARS.with_name("kafka-4")
 
@@ -23,7 +24,7 @@ pytestmark = pytest.mark.timeout(300)
 )
 def test_java_clients_on_three_brokers(name: str, arguments: tuple[str, ...]) -> None:
     program = compiled(name, NEWEST_JARS)
-    with Cluster(brokers=3, group_initial_rebalance_delay_ms=0) as cluster:
+    with Cluster(brokers=3, group_initial_rebalance_delay_ms=0, properties=PATIENT_BROKERS) as cluster:
 
         def replace_all(_: str) -> None:
             for broker in cluster.brokers:

@@ -20,7 +20,7 @@ from corral.testing import Ensemble
 from tests.support.interop.kafka_brokers import APACHE, LIMIT_S, KafkaBroker
 from tests.support.interop.kazoo_clients import ClientFactory
 from tests.support.interop.peers import KAFKA_JARS, java
-from tests.support.waiting import wait_until
+from tests.support.waiting import PATIENT_MEMBERS, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -89,7 +89,7 @@ def consumed(brokers: str, count: int) -> list[str]:
 
 @pytest.fixture
 def ensemble() -> Iterator[Ensemble]:
-    with Ensemble(3, in_process=False, syncLimit=100) as started:
+    with Ensemble(3, in_process=False, properties=PATIENT_MEMBERS) as started:
         yield started
 
 

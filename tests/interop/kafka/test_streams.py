@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import signal
 import subprocess
 import time
@@ -10,13 +11,15 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
 import pytest
-from confluent_kafka import Consumer, ConsumerGroupState, Producer
+from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from corral.kafka.protocol.messages.groups import ListGroupsRequest
 from corral.testing import Server
 from tests.support.interop.java_programs import classes_of
 from tests.support.interop.kafka_brokers import CORRAL, LIMIT_S, KafkaBroker
 from tests.support.interop.peers import KAFKA_JARS, java
+from tests.support.kafka.running_broker import KafkaConnection
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -76,9 +79,9 @@ class Instance:
         self._process.wait(LIMIT_S)
 
 
-def is_empty(admin: AdminClient, group: str) -> bool:
-    listed = admin.list_consumer_groups(request_timeout=LIMIT_S).result().valid
-    return any(each.group_id == group and each.state == ConsumerGroupState.EMPTY for each in listed)
+async def empty_groups(broker: KafkaBroker) -> list[str]:
+    async with await KafkaConnection.connect(broker.port) as client:
+        return [each.group_id for each in (await client.ask(ListGroupsRequest(states_filter=["Empty"]), 5)).groups]
 
 
 @pytest.mark.parametrize("protocol", ["classic", "streams"])
@@ -116,7 +119,7 @@ def test_an_application_with_an_instance_that_is_killed(broker: KafkaBroker, tmp
     made = {name for name in admin.list_topics(timeout=LIMIT_S).topics if name.startswith("words-")}
     assert made == {"words-words-repartition", "words-KSTREAM-AGGREGATE-STATE-STORE-0000000003-changelog"}
     # With --force, the tool fails if the last session expires while it runs.
-    wait_until(lambda: is_empty(admin, "words"), "the sessions of the instances have expired")
+    wait_until(lambda: "words" in asyncio.run(empty_groups(broker)), "the sessions of the instances have expired")
     reset = ["org.apache.kafka.tools.StreamsResetter", "--bootstrap-server", broker.address]
     arguments = ["--application-id", "words", "--input-topics", "lines"]
     subprocess.run([*program, *reset, *arguments], check=True, timeout=LIMIT_S)

@@ -14,7 +14,7 @@ from corral.ops.doctor.findings import Level
 from corral.testing import Broker, Ensemble, Server
 from tests.support.certificates import stranger, write_pem, write_trust
 from tests.support.interop.peers import free_port
-from tests.support.waiting import wait_until
+from tests.support.waiting import PATIENT_MEMBERS, wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -77,7 +77,7 @@ def test_certificates(tmp_path: Path) -> None:
 
 
 def test_an_ensemble_without_a_quorum() -> None:
-    with Ensemble() as ensemble:
+    with Ensemble(properties=PATIENT_MEMBERS) as ensemble:
         one_of_them, *others = ensemble.addresses
         assert examine(ensemble.addresses[one_of_them])[0] == 0
         for each in others:

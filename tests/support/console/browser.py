@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from playwright.sync_api import Page
 
-PATIENCE_MS: Final = 30_000
+PATIENCE_MS: Final = 90_000
 FLAGS: Final = (
     "--disable-gpu",
     "--disable-quic",
@@ -55,7 +55,7 @@ def running_console(*places: Place, **settings: Any) -> Iterator[str]:
     thread = threading.Thread(target=lambda: asyncio.run(serve()))
     thread.start()
     try:
-        url, loop, over = started.result(30)
+        url, loop, over = started.result(90)
         try:
             yield url
         finally:

@@ -21,7 +21,7 @@ class Visitor:
         """Status and content of the answer."""
         own = {"X-Corral-Token": self.token, "Cookie": self.cookie, **self.headers}
         own |= {name.replace("_", "-"): value for name, value in headers.items()}
-        connection = http.client.HTTPConnection(self.netloc, timeout=30)
+        connection = http.client.HTTPConnection(self.netloc, timeout=90)
         try:
             sent = body if body is None or isinstance(body, bytes) else json.dumps(body)
             connection.request(method, f"/api/{path}", sent, own)

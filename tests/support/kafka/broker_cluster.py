@@ -128,7 +128,7 @@ class BrokerCluster:
     async def create(self, topic: str, partitions: int = 1, replicas: int = 3) -> None:
         """Create a topic, and wait until all brokers know its leaders."""
         wanted = CreatableTopic(name=topic, num_partitions=partitions, replication_factor=replicas)
-        answer = await self.ask_controller(CreateTopicsRequest(topics=[wanted], timeout_ms=10_000), 4)
+        answer = await self.ask_controller(CreateTopicsRequest(topics=[wanted], timeout_ms=60_000), 4)
         assert not answer.topics[0].error_code, answer
         await until(lambda: all(len(each) == partitions for each in self.leaders(topic).values()))
 

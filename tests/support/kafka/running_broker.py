@@ -123,7 +123,7 @@ def produce_request(
 ) -> ProduceRequest:
     batch = build_batch(Record(offset, timestamp + offset, b"key", value) for offset, value in enumerate(values))
     data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=partition, records=batch)])
-    return ProduceRequest(acks=acks, timeout_ms=5000, topic_data=[data])
+    return ProduceRequest(acks=acks, timeout_ms=60_000, topic_data=[data])
 
 
 def fetch_request(

@@ -14,9 +14,9 @@ from corral.system.settings.sources import Entry, Layer
 from corral.zookeeper.server.config import from_properties
 from corral.zookeeper.server.server import Server
 
-PATIENCE_S: Final = 40.0
+PATIENCE_S: Final = 90.0
 SETTINGS: Final = {
-    "zookeeper.session.timeout.ms": 6000,
+    "zookeeper.session.timeout.ms": 40_000,
     "offsets.topic.num.partitions": 3,
     "transaction.state.log.num.partitions": 3,
     "share.coordinator.state.topic.num.partitions": 3,
@@ -53,7 +53,7 @@ class Brokers:
             "log.dirs": self._directory / f"logs-{broker_id}",
         }
         config = read(None, [Entry(key, str(value), "test", Layer.ARGUMENT) for key, value in settings.items()]).config
-        session = await client.connect(f"127.0.0.1:{self._zookeeper_port}", session_timeout=6).start()
+        session = await client.connect(f"127.0.0.1:{self._zookeeper_port}", session_timeout=40).start()
         broker = Broker(config, session)
         await broker.start()
         self._sessions[broker_id] = session

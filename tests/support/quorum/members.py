@@ -14,7 +14,7 @@ from corral.zookeeper.quorum.peer import Peer
 from corral.zookeeper.server.config import from_properties
 from tests.support.quorum.ensembles import ensemble_on_free_ports, free_ports
 
-PATIENCE_S = 30
+PATIENCE_S = 90
 
 
 class Members:

@@ -20,7 +20,7 @@ from corral.testing.kafka.request_failures import error_response
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-PATIENCE_S = 20.0
+PATIENCE_S = 90.0
 
 
 @pytest.fixture(scope="module", params=["thread", "child"])

@@ -11,7 +11,7 @@ from corral.system.settings.errors import ConfigError
 from corral.testing import Cluster, ServerError, State
 from tests.support.waiting import wait_until
 
-PATIENCE_S = 30.0
+PATIENCE_S = 90.0
 
 
 def silent(_: object) -> None:

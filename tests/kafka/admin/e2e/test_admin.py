@@ -21,13 +21,14 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.topics import CreateTopicsRequest
 from corral.kafka.protocol.partitions import LATEST, TopicPartition
 from corral.testing import Cluster
+from tests.support.waiting import PATIENT_BROKERS
 
 KAFKA_0_11 = {2: 2, 3: 4, 8: 3, 9: 3, 10: 1, 15: 1, 16: 1, 19: 2, 20: 1, 21: 0, 32: 0, 69: -1, 77: -1, 89: -1}
 
 
 @pytest.fixture(scope="module")
 def cluster():
-    with Cluster(2, offsets_topic_replication_factor=1) as running:
+    with Cluster(2, offsets_topic_replication_factor=1, properties=PATIENT_BROKERS) as running:
         yield running
 
 
@@ -126,7 +127,9 @@ def test_configs_quotas_users_and_elections(cluster):
 
 
 def test_a_broker_that_fails_is_part_of_the_result():
-    with Cluster(2, offsets_topic_replication_factor=1, offsets_topic_num_partitions=2) as cluster:
+    with Cluster(
+        2, offsets_topic_replication_factor=1, offsets_topic_num_partitions=2, properties=PATIENT_BROKERS
+    ) as cluster:
         cluster.create_topic("t", 2, replication_factor=1)
         partitions = [TopicPartition("t", 0), TopicPartition("t", 1)]
         victim = cluster.leader("t", 1)

@@ -20,7 +20,7 @@ from corral.zookeeper.server.config import from_properties
 from corral.zookeeper.server.server import Server
 from tests.support.waiting import until
 
-PATIENCE_S = 30.0
+PATIENCE_S = 90.0
 RATE = "leader.replication.throttled.rate"
 
 

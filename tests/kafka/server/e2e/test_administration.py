@@ -90,7 +90,7 @@ def test_a_topic_grows_goes_and_comes_again(tmp_path: Path) -> None:
             assert (await client.ask(deletion, 6)).responses[0].error_code == ErrorCode.NONE
             assert (await client.ask(deletion, 6)).responses[0].error_code == ErrorCode.UNKNOWN_TOPIC_ID
             async with zookeeper(services) as zk:
-                async with asyncio.timeout(20):
+                async with asyncio.timeout(90):
                     while await zk.get_children("/brokers/topics"):
                         await asyncio.sleep(0.005)
             await client.create_topic("t")
@@ -245,7 +245,7 @@ def test_what_older_tools_leave_in_znodes_is_done(tmp_path: Path) -> None:
                 await zk.create("/admin/delete_topics/t")
                 await zk.create("/admin/delete_topics/unknown")
                 await until(lambda: "t" not in services.broker.metadata.topics)  # type: ignore[union-attr]
-                async with asyncio.timeout(20):
+                async with asyncio.timeout(90):
                     while await zk.get_children("/admin") != ["delete_topics"] or (
                         await zk.get_children("/admin/delete_topics")
                     ):

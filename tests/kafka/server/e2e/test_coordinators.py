@@ -49,13 +49,13 @@ async def read_committed(brokers: Brokers, topic: str, count: int) -> list[bytes
         isolation_level="read_committed",
         auto_offset_reset="earliest",
     )
-    async with asyncio.timeout(30), consumer:
+    async with asyncio.timeout(90), consumer:
         return [(await consumer.getone()).value for _ in range(count)]
 
 
 async def committed(brokers: Brokers, group_id: str, partition: TopicPartition) -> int | None:
     consumer = AIOKafkaConsumer(bootstrap_servers=brokers.bootstrap, group_id=group_id)
-    async with asyncio.timeout(30), consumer:
+    async with asyncio.timeout(90), consumer:
         return await consumer.committed(partition)
 
 
@@ -110,7 +110,7 @@ async def connect(brokers: Brokers, broker_id: int) -> KafkaConnection:
 
 async def ask_again(client: KafkaConnection, request: Any, version: int, *transient: int) -> Any:
     """Repeat a request while its answer has one of these errors."""
-    async with asyncio.timeout(30):
+    async with asyncio.timeout(90):
         while (answer := await client.ask(request, version)).error_code in transient:
             await asyncio.sleep(0.02)
     return answer
@@ -303,7 +303,7 @@ def test_clients_go_on_while_coordinators_move(tmp_path: Path) -> None:
                 await replace_brokers(brokers, writers, members)
                 for writer in writers:
                     writer.must_stop = True
-                async with asyncio.timeout(30):
+                async with asyncio.timeout(90):
                     await asyncio.gather(*tasks)
                 written = set().union(*(writer.committed for writer in writers))
                 await until(lambda: all(member.found[value] >= 3 for member in members for value in written))

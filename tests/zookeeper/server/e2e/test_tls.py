@@ -18,6 +18,7 @@ from corral.client.errors import NoAuthError
 from corral.testing import Ensemble, Server
 from corral.zookeeper.server.config import ConfigError, from_properties
 from tests.support.certificates import authority, client_context, stranger, write_pem, write_trust
+from tests.support.waiting import PATIENT_MEMBERS
 from tests.support.zookeeper.client_peer import PATIENCE_S
 from tests.support.zookeeper.tls_words import word
 
@@ -138,7 +139,7 @@ def test_a_certificate_for_another_host(tmp_path, port_key):
 
 def test_one_port_for_both(tmp_path):
     own = settings(tmp_path, client_portUnification="true", ssl_clientAuth="none")
-    with Ensemble(3, properties=own) as ensemble:
+    with Ensemble(3, properties=own | PATIENT_MEMBERS) as ensemble:
         port = int(next(iter(ensemble.addresses.values())).rpartition(":")[2])
 
         async def main() -> None:

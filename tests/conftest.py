@@ -39,6 +39,12 @@ def pytest_configure() -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
+def pytest_collection_finish() -> None:
+    """Modules and tests are half a million objects. Each full collection would examine them, and stall all threads."""
+    gc.collect()
+    gc.freeze()
+
+
 @pytest.fixture
 def own_threads() -> Callable[[], list[threading.Thread]]:
     """The threads of clients that have begun during the test. Servers for all tests have clients, too."""

@@ -43,6 +43,8 @@ SYNC_HANGS: Final = f"""
 import time
 sync = os.fdatasync
 def hanging(descriptor):
+    if os.path.exists(os.environ["HANG_SYNCS"]):
+        os.write(2, b"a sync hangs\\n")
     while os.path.exists(os.environ["HANG_SYNCS"]):
         time.sleep(0.05)
     sync(descriptor)

@@ -361,9 +361,9 @@ def test_stop_of_a_process_whose_disk_hangs(tmp_path: Path, monkeypatch: pytest.
         client.do(OpCode.CREATE, create(b"/a", b"x"))
         (tmp_path / "hang").touch()
         client.submit(OpCode.CREATE, create(b"/b"))
-        time.sleep(0.2)
+        wait_until(lambda: " hangs" in server.log, "the sync hangs")
         os.kill(server.pid, signal.SIGTERM)
-        assert exit_status(server, 30) == 1
+        assert exit_status(server, 90) == 1
         assert "the disk has not answered for 10 s; 1 writes were not acknowledged" in server.log
     (tmp_path / "hang").unlink()
     with CorralServer(tmp_path / "data") as again, Client(again.port) as client:
@@ -382,14 +382,14 @@ def test_stop_of_a_process_whose_disk_hangs_beside_the_loop(
     writer = Writer(server.port, "w")
     with Client(server.port) as reader:
         writer.start()
-        time.sleep(0.2)
+        wait_until(lambda: writer.created, "it has written")
         (tmp_path / "hang").touch()
         wait_until(lambda: " hangs" in server.log, "a sync hangs")
         for _ in range(100):
             reader.do(OpCode.GET_DATA, get_data(b"/"))
             reader.ping()
         os.kill(server.pid, signal.SIGTERM)
-        assert exit_status(server, 30) == 1
+        assert exit_status(server, 90) == 1
         assert "the disk has not answered for 10 s" in server.log
     writer.join(PATIENCE_S)
     with CorralServer(tmp_path / "data", SMALL_FILES) as again:

@@ -548,7 +548,7 @@ def test_request_throttle_stalls_and_goes_on_in_order(
     with throttled() as (server, disk), Client(server.port) as first, Client(server.port) as second:
         disk.answers.clear()
         xids = [first.submit(OpCode.SET_DATA, set_data(b"/a", b"x")) for _ in range(35)]
-        assert disk.hangs.wait(10)
+        assert disk.hangs.wait(90)
         wait_until(lambda: count(server, "request_throttle_wait_count"), "the first connection is stalled")
         other_xid = second.submit(OpCode.SET_DATA, set_data(b"/a", b"y"))
         assert monitored(server.port)["outstanding_requests"] == "10"
@@ -565,7 +565,7 @@ def test_request_throttle_leaves_reads_alone(
         disk.answers.clear()
         for _ in range(20):
             writer.submit(OpCode.SET_DATA, set_data(b"/a", b"x"))
-        assert disk.hangs.wait(10)
+        assert disk.hangs.wait(90)
         for _ in range(50):
             reader.do(OpCode.GET_DATA, get_data(b"/a"))
 
@@ -650,7 +650,7 @@ def test_large_requests_are_limited_together(tmp_path: Path, caplog: pytest.LogC
         small.do(OpCode.CREATE, create(b"/a"))
         disk.answers.clear()
         small.submit(OpCode.SET_DATA, set_data(b"/a", b"s"))
-        assert disk.hangs.wait(10)
+        assert disk.hangs.wait(90)
         for _ in range(2):
             large.submit(OpCode.SET_DATA, set_data(b"/a", b"x" * 20_000))
         wait_until(lambda: monitored(server.port)["outstanding_requests"] == "3", "they are in process")

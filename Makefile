@@ -75,8 +75,10 @@ $(VENV)/.demo: $(INSTALLED)
 	@CORRAL_REQUIRE_NATIVE=0 $(PIP) --editable '.[timeline]'
 	@touch $@
 
+# The pip that comes with Python 3.11 takes more than twice as long for these packages.
 $(READY): $(INSTALLED)
 	@echo "Installing the tools for development."
+	@$(PIP) --upgrade pip
 	@CORRAL_REQUIRE_NATIVE=0 $(PIP) --editable '.[dev]'
 	@touch $@
 

@@ -7,16 +7,23 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 python=.venv/bin/python
 build=$(mktemp -d)
 trap 'rm -rf "$build"' EXIT
-cp -a src/corral "$build/"
-rm -f "$build"/corral/_native*.so
+"$python" -c 'import shutil, sys; shutil.copytree(*sys.argv[1:], ignore=shutil.ignore_patterns("*.so", "__pycache__"))' \
+    src/corral "$build/corral"
 
 # <sys/ioctl.h> has macros that glibc 2.40 and later define through <sys/epoll.h>, too: no name may collide with them.
-gcc -shared -fPIC -std=c11 -O1 -g -fno-strict-aliasing -fvisibility=hidden \
-    -Wall -Wextra -Werror -Wno-missing-field-initializers \
-    -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer \
-    -D_GNU_SOURCE=1 -include sys/ioctl.h \
-    -isystem "$("$python" -c 'import sysconfig; print(sysconfig.get_path("include"))')" \
-    -Inative native/*.c native/*/*.c -o "$build/corral/_native.so"
+flags=(
+    -fPIC -std=c11 -O1 -g1 -fno-strict-aliasing -fvisibility=hidden
+    -Wall -Wextra -Werror -Wno-missing-field-initializers
+    "-fsanitize=address,undefined" -fno-sanitize-recover=all -fno-omit-frame-pointer
+    -D_GNU_SOURCE=1 -include sys/ioctl.h
+    -isystem "$("$python" -c 'import sysconfig; print(sysconfig.get_path("include"))')" -Inative
+)
+cp -a native "$build/"
+(
+    cd "$build"
+    find native -name "*.c" | xargs -P "$(getconf _NPROCESSORS_ONLN)" -I FILE gcc "${flags[@]}" -c FILE -o FILE.o
+    gcc -shared "${flags[@]}" native/*.o native/*/*.o -o corral/_native.so
+)
 
 # Python's own allocator would hide overruns of small objects. CPython leaks on purpose when it exits. libstdc++ must
 # be loaded with the sanitizer, or it cannot intercept the exceptions of libraries in C++.

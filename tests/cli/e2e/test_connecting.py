@@ -1,6 +1,7 @@
 """Every command that connects, with every way to authenticate. The ports that they get accept no other client."""
 
 import asyncio
+import functools
 import json
 import re
 import shlex
@@ -12,6 +13,7 @@ from types import SimpleNamespace
 import click
 import pytest
 from click.testing import CliRunner
+from cryptography.hazmat.primitives.serialization import pkcs12
 
 from corral.cli.main import corral
 from corral.cli.replicator.tasks_file import read_tasks
@@ -243,7 +245,9 @@ class Services:
 
 @pytest.fixture(scope="module")
 def services(tmp_path_factory):
-    with ExitStack() as stack:
+    with ExitStack() as stack, pytest.MonkeyPatch.context() as patch:
+        # Deriving the key of a store is slow on purpose, and hundreds of commands open the same two stores.
+        patch.setattr(pkcs12, "load_pkcs12", functools.cache(pkcs12.load_pkcs12))
         yield Services(tmp_path_factory.mktemp("connecting"), stack)
 
 

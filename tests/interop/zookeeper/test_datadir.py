@@ -87,9 +87,13 @@ def leave(server: Server, *clients: KazooClient, how: str = "kill") -> None:
         client.close()
 
 
-@pytest.mark.parametrize("setting", SNAPSHOT_SETTINGS)
-def test_tree_and_session_survive_every_hand_over(tmp_path: Path, kinds: list[str], setting: str) -> None:
-    """The first kind hands over by a clean stop, the other one by a crash."""
+@pytest.mark.parametrize(
+    ("first", "setting"),
+    [("corral", setting) for setting in SNAPSHOT_SETTINGS] + [("apache", "snapshots")],
+)
+def test_tree_and_session_survive_every_hand_over(tmp_path: Path, first: str, setting: str) -> None:
+    """The first kind hands over by a clean stop, the other one by a crash. So each reads the files of the other."""
+    kinds = sorted(SERVERS, key=lambda kind: kind != first)
     relay = Relay(tmp_path, dict(SNAPSHOT_SETTINGS[setting]))
     random = Random(setting)
     identity, expected = None, None

@@ -104,7 +104,7 @@ def kazoo_writes(zk: KazooClient) -> None:
     zk.close()
 
 
-@pytest.mark.parametrize("layout", ["AAA", "CCC"])
+@pytest.mark.parametrize("layout", [pytest.param("AAA", marks=pytest.mark.control), "CCC"])
 def test_who_only_reads_is_served_by_a_member_that_is_cut_off(tmp_path: Path, layout: str) -> None:
     """All that is seen of Apache's servers is seen of ours, by kazoo, the Java client and ours."""
 

@@ -33,7 +33,7 @@ SEED: Final = int(os.environ.get("ENSEMBLE_SEED", SystemRandom().randrange(1_000
 SESSION_S: Final = 4.0
 MIGRATION_SESSION_S: Final = 20.0
 """Longer than any of these servers takes to start on a busy machine."""
-SIZES: Final = (3, 5, 7) if SECONDS else (3, 7)
+SIZES: Final = (3, 5, 7) if SECONDS else (3, pytest.param(7, marks=pytest.mark.soak))
 PAUSE_S: Final = 1.5 * SESSION_S
 CUT_S: Final = 4.0
 GAP_LIMIT_S: Final = 30.0
@@ -330,10 +330,11 @@ def test_crashes_and_pauses(tmp_path: Path, size: int) -> None:
 
 @pytest.mark.parametrize("size", SIZES)
 def test_cut_links(tmp_path: Path, size: int) -> None:
-    faults = [unplug_leader, leader_does_not_hear, split]
+    faults = [unplug_leader, leader_does_not_hear, split, split_without_majority]
     if size == 3:
         faults += [leader_is_not_heard, follower_is_not_heard, follower_is_not_heard_by_clients]
-    faults += [split_without_majority] if size == 7 else [cut_one_follower_from_the_leader]
+    if size < 7:
+        faults.append(cut_one_follower_from_the_leader)
     with namespaces(size) as network, RealEnsemble(tmp_path, network) as them:
         run(them, faults)
 

@@ -651,6 +651,7 @@ def test_the_tree_does_what_the_model_does() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.timeout(1800)
 def test_the_tree_does_what_the_model_does_for_long() -> None:
     run_state_machine_as_test(TreeMachine, settings=_DEEP)

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import random
+import select
 import socket
 import ssl
+import struct
 import sys
 from itertools import pairwise
 from typing import TYPE_CHECKING
@@ -266,6 +269,18 @@ def test_the_end_of_an_answer_does_not_wait_for_an_acknowledgement(tmp_path: Pat
                 assert secured.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
 
     asyncio.run(main())
+
+
+def test_a_reset_before_the_handshake_leaves_no_socket_open() -> None:
+    """One that is left to the garbage collector gives a warning, which fails the test."""
+    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as client:
+        connected, _ = listener.accept()
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    assert select.select([connected], [], [], 30)[0]
+    with pytest.raises(ConnectionResetError):
+        asyncio.run(shake_hands(connected, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), 30))
+    assert connected.fileno() == -1
+    gc.collect()
 
 
 class Collecting(Echo):

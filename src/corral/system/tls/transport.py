@@ -52,6 +52,12 @@ async def shake_hands(connected: socket.socket, context: ssl.SSLContext, limit_s
     if connected.family != socket.AF_UNIX:
         # Otherwise the end of a long answer waits for the acknowledgement of the rest, which clients put off by 40 ms.
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    try:
+        # Given a connection that the client has reset, wrap_socket raises and leaves the socket open (gh-113280).
+        connected.getpeername()
+    except OSError:
+        connected.close()
+        raise ConnectionResetError("the client has left") from None
     secured = context.wrap_socket(connected, server_side=True, do_handshake_on_connect=False)
     try:
         async with asyncio.timeout(limit_s):

@@ -20,7 +20,9 @@ WAIT_S = 60
 
 def unpack(release: str, directory: Path) -> Path:
     with tarfile.open(Path(__file__).parent / release / "data.tar.xz") as archive:
-        archive.extractall(directory, filter="data")
+        # Python 3.11.2 has no filters yet, and later versions warn without one.
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)
+        archive.extractall(directory)
     return directory
 
 

@@ -53,7 +53,9 @@ class Proxy:
     async def __aexit__(self, *error: object) -> None:
         self._server.close()
         for writer in self._writers:
-            writer.transport.abort()
+            # Python 3.11.2 fails to abort a TLS transport that was closed twice.
+            with suppress(AttributeError):
+                writer.transport.abort()
         # Each of them ends now.
         await asyncio.sleep(0)
 

@@ -13,6 +13,7 @@ from click.testing import CliRunner, Result
 from confluent_kafka import KafkaError, Producer
 
 from corral.cli.main import corral as command
+from tests.support.interop.peers import free_base_port
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -32,7 +33,7 @@ def run(*arguments: str | Path) -> Result:
 def directory(tmp_path: Path) -> Iterator[Path]:
     """Of a cluster of three brokers, which is stopped at the end."""
     directory = tmp_path / "cluster"
-    assert run("cluster", "init", directory, "--servers", "1").exit_code == 0
+    assert run("cluster", "init", directory, "--servers", "1", "--base-port", free_base_port()).exit_code == 0
     yield directory
     assert run("cluster", "stop", directory).exit_code == 0
 
@@ -94,8 +95,11 @@ def test_life_of_a_cluster(directory: Path) -> None:
     assert "broker 2" in run("cluster", "status", directory).output
     # Its session with the coordination service ends first.
     wait_until(lambda: run("cluster", "status", "-b", servers).exit_code == 2, "the loss is noticed", PATIENCE_S)
-    found = json.loads(run("cluster", "status", directory, "--json").output)
-    assert (found["condition"], found["missing_brokers"]) == ("failing", [2])
-    assert [each["topic"] for each in found["offline"]] == ["single"]
+
+    def damage() -> tuple[str, list[int], list[str]]:
+        found = json.loads(run("cluster", "status", directory, "--json").output)
+        return found["condition"], found["missing_brokers"], [each["topic"] for each in found["offline"]]
+
+    wait_until(lambda: damage() == ("failing", [2], ["single"]), "new leaders are elected", PATIENCE_S)
     assert run("cluster", "start", directory).exit_code == 0
     assert run("cluster", "status", directory).exit_code == 0

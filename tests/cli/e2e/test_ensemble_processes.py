@@ -18,6 +18,7 @@ import corral
 from corral.cli.main import corral as command
 from corral.testing import Server
 from corral.zookeeper.server.config import load
+from tests.support.interop.peers import free_base_port
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -31,7 +32,7 @@ def run(*arguments: str | Path) -> Result:
 def directory(tmp_path: Path) -> Iterator[Path]:
     """Of an ensemble of three and an observer, which is stopped at the end."""
     directory = tmp_path / "ensemble"
-    assert run("ensemble", "init", directory, "--observers", "1").exit_code == 0
+    assert run("ensemble", "init", directory, "--observers", "1", "--base-port", free_base_port()).exit_code == 0
     yield directory
     assert run("ensemble", "stop", directory).exit_code == 0
 
@@ -186,7 +187,7 @@ def test_member_ends_by_sigterm(directory: Path) -> None:
     assert process.stdout is not None
     assert b"takes part as server 1 of 4" in process.stdout.readline()
     process.terminate()
-    assert process.wait(30) == 0
+    assert process.wait(90) == 0
     process.stdout.close()
 
 

@@ -25,7 +25,8 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
-    with Cluster(brokers=4, properties=PATIENT_BROKERS) as cluster:
+    # A new controller would be quicker than the command that elects leaders.
+    with Cluster(brokers=4, properties=PATIENT_BROKERS, auto_leader_rebalance_enable=False) as cluster:
         yield cluster
 
 

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import json
-import socket
 from typing import TYPE_CHECKING
 
 from click.testing import CliRunner, Result
 
 from corral.cli.main import corral
-from tests.support.interop.peers import LOOPBACK, free_port
+from tests.support.interop.peers import LOOPBACK, free_base_port
 from tests.support.interop.ssh_server import REMOTE_COMMAND, SshServer
 
 if TYPE_CHECKING:
@@ -20,23 +19,11 @@ def run(*arguments: str | int | Path) -> Result:
     return CliRunner().invoke(corral, ["cluster", *map(str, arguments)])
 
 
-def first_of_free_ports(count: int) -> int:
-    """The first of some ports in a row at which nothing listens."""
-    while True:
-        first = free_port()
-        try:
-            for port in range(first, first + count):
-                socket.create_server((LOOPBACK, port)).close()
-        except OSError:
-            continue
-        return first
-
-
 def test_hosts_of_a_file(tmp_path: Path) -> None:
     directory = tmp_path / "it's a cluster"
     hosts = tmp_path / "hosts"
     with SshServer(tmp_path) as ssh:
-        given = ("--on", LOOPBACK, "--at", directory, "--brokers", "2", "--base-port", first_of_free_ports(5))
+        given = ("--on", LOOPBACK, "--at", directory, "--brokers", "2", "--base-port", free_base_port())
         result = run("init", hosts, "--ssh-command", ssh.client, *given)
         assert result.exit_code == 0, result.output
         files = [line.partition(" ")[2] for line in hosts.read_text().splitlines()]
@@ -80,7 +67,7 @@ def test_secured_nodes(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.chdir(tmp_path)
     with SshServer(tmp_path) as ssh:
         remote = ("--ssh-command", ssh.client, "--remote-command", REMOTE_COMMAND)
-        given = ("--on", LOOPBACK, "--at", tmp_path / "it's", "--base-port", first_of_free_ports(2), *remote)
+        given = ("--on", LOOPBACK, "--at", tmp_path / "it's", "--base-port", free_base_port(), *remote)
         result = run("init", "hosts", "--kraft", "--secure", *given)
         assert result.exit_code == 0, result.output
         secrets = [tmp_path / "hosts-admin.properties", *tmp_path.glob("it's/*/*.*")]

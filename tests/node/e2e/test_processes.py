@@ -15,6 +15,7 @@ import pytest
 from corral.ops.processes.broker_arguments import is_port_taken
 from corral.ops.processes.node_status import ask_controller
 from corral.system.net.address import parse_address
+from tests.support.interop.peers import free_base_port
 from tests.support.nodes import Nodes
 from tests.support.waiting import LIMIT_S, wait_until
 
@@ -104,7 +105,7 @@ def test_a_node_and_its_member_end_together(tmp_path: Path) -> None:
 
 def test_cluster_commands(tmp_path: Path) -> None:
     target = tmp_path / "cluster"
-    corral("cluster", "init", target, "--kraft")
+    corral("cluster", "init", target, "--kraft", "--base-port", free_base_port())
     first = target / "brokers" / "1" / "server.properties"
     try:
         corral("start", first)

@@ -13,6 +13,7 @@ import pytest
 from corral.console.detection import is_for_brokers
 from corral.kafka.client.properties import read_client_properties
 from corral.ops.cluster_names import find_addresses
+from tests.support.interop.peers import free_base_port
 from tests.support.paths import REPOSITORY
 from tests.support.waiting import LIMIT_S
 
@@ -32,7 +33,7 @@ def test_the_page_leads_to_a_secured_cluster(tmp_path):
         return subprocess.run(command, shell=True, text=True, timeout=4 * LIMIT_S, check=False, **options)
 
     (init, _), *steps, (stop, _) = COMMAND.findall(PAGE)
-    servers = re.search(r"Connect: +(\S+)", run(init.replace(" --base-port 9092", "")).stdout)[1]
+    servers = re.search(r"Connect: +(\S+)", run(init.replace("9092", free_base_port())).stdout)[1]
 
     def localize(text):
         return re.sub(r"(127\.0\.0\.1:909\d,?)+", servers, text)

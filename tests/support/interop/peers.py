@@ -68,6 +68,11 @@ _WORKER: Final = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("
 _OWN_PORTS: Final = range(PORTS[0] + _WORKER, PORTS[1], _WORKERS)
 _next_ports: Final = itertools.cycle(random.SystemRandom().sample(_OWN_PORTS, len(_OWN_PORTS)))
 """No port comes twice in a row: a test may take several before it listens on any."""
+_ROW: Final = 24
+_ROWS: Final = range(PORTS[1], 32_768 - _ROW + 1, _ROW)
+"""The first ports of rows, which come after the single ports."""
+_OWN_ROWS: Final = _ROWS[_WORKER % len(_ROWS) :: _WORKERS]
+_next_rows: Final = itertools.cycle(random.SystemRandom().sample(_OWN_ROWS, len(_OWN_ROWS)))
 
 START_LIMIT_S: Final = 90.0
 STOP_LIMIT_S: Final = 60.0
@@ -118,15 +123,22 @@ def free_port() -> int:
     Ports of the system's own choice are what clients connect from: in the time that a server takes to start, another
     test's client might have it.
     """
-    while True:
-        port = next(_next_ports)
-        with closing(socket.socket()) as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        return port
+    return next(filter(_is_free, _next_ports))
+
+
+def free_base_port() -> str:
+    """The same for ``--base-port``. Without that option, ``init`` takes ports of the system's choice."""
+    return str(next(first for first in _next_rows if all(map(_is_free, range(first, first + _ROW)))))
+
+
+def _is_free(port: int) -> bool:
+    with closing(socket.socket()) as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind((LOOPBACK, port))
+        except OSError:
+            return False
+    return True
 
 
 def four_letter_word(port: int, word: str, timeout_s: float = ANSWER_LIMIT_S, host: str = LOOPBACK) -> str:

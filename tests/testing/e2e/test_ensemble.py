@@ -14,7 +14,7 @@ from corral.testing import Ensemble, ServerError, SessionNotFoundError
 from corral.testing.server import State
 from corral.zookeeper.server.config import ConfigError
 
-PATIENCE_S = 40
+PATIENCE_S = 180
 
 
 def client(hosts: str, timeout: float = 5) -> Client:

@@ -252,6 +252,10 @@ class _Comparison:
             for schema in (first, second)
         )
         for ours, theirs in zip(first.columns, second.columns, strict=True):
+            if ours.binary_size and theirs.charset:
+                # Its bytes would be compared, and equal ones are not its text.
+                result.problem = f"the column {ours.name} is text at the target: use BINARY({ours.binary_size})"
+                return result
             # Rows are compared by the numbers of their members.
             if ours.kind in (Kind.ENUM, Kind.SET) and ours.kind is theirs.kind:
                 members = self._servers[0].members(first.name, ours)

@@ -31,7 +31,7 @@ COMMIT: Final = (b"COMMIT", b"SET SESSION wait_timeout = 86400")
 _CHANGED: Final = "the target would change a value"
 _TOO_LARGE: Final = 1153
 _ENDS_TRANSACTION: Final = (1205, 1213)
-"""A lock wait timeout, which may do so, and a deadlock."""
+"""A deadlock rolls the whole transaction back. So does a lock wait timeout with innodb_rollback_on_timeout."""
 _MAX_SUBQUERIES: Final = 100
 _FEWER_ROWS: Final = (200, 20, 1)
 """The sizes that statements without strict mode get, one after the other, while they give too many warnings."""

@@ -68,7 +68,8 @@ def check_prepared_table(source: Source, target: Any, selection: Selection, name
             members = source.members(name, column)
             keeps = members == read_members(target, theirs.name, other)[: len(members)]
         if not keeps:
-            yield Finding(True, problem, "give it the type of the source")
+            alternative = f", or BINARY({column.binary_size})" if column.binary_size else ""
+            yield Finding(True, problem, f"give it the type of the source{alternative}")
         elif metadata != "FULL" and column.kind is not other.kind and {column.kind, other.kind} != _DOCUMENTS:
             problem = f"{name}.{column.name} is {_shown(other)} at the target, and the binlog has no names"
             yield Finding(True, problem, f"give it the type of the source, {_FULL}")
@@ -100,7 +101,12 @@ def _check_cascades(source: Source, target: Any, selection: Selection, name: Tab
 
 def _keeps(ours: TableColumn, theirs: TableColumn) -> bool:
     """Strict mode refuses what is too large, but rounds fractions. CHAR drops trailing spaces; BINARY adds zeros."""
-    if theirs.data_type == "char" and ours.kind is Kind.STRING and ours.data_type != "char" and not ours.binary_size:
+    if ours.binary_size and theirs.charset:
+        # The log has the bytes of a UUID or an address, not its text.
+        return False
+    if theirs.binary_size and ours.full_type not in (theirs.full_type, f"binary({theirs.binary_size})"):
+        return False
+    if theirs.data_type == "char" and ours.kind is Kind.STRING and ours.data_type != "char":
         return False
     if theirs.data_type == "binary" and theirs.full_type not in (ours.full_type, f"binary({ours.binary_size})"):
         return False

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 from functools import partial
+from math import copysign
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.mysql.binlog.json_documents import selected_texts
@@ -14,6 +15,7 @@ from corral.mysql.schema.json_expressions import JsonWriter
 from corral.mysql.schema.literals import column_literals, literal_writer
 from corral.mysql.schema.tables import is_hash_column
 from corral.mysql.servers import quoted
+from corral.mysql.sinks.database.text_limits import TextLimit, check_texts
 from corral.mysql.source.json_types import has_types_of
 
 if TYPE_CHECKING:
@@ -21,6 +23,7 @@ if TYPE_CHECKING:
 
     from corral.mysql.binlog.rows import Row
     from corral.mysql.binlog.tables import Column, Table
+    from corral.mysql.schema.charsets import Charsets
     from corral.mysql.schema.tables import TableColumn, TableSchema
 
 COLLISION: Final = 1242
@@ -102,6 +105,7 @@ class RowWriter:
         hidden: columns whose values are not copied.
         names: the names of columns at the target, if they are others, by those of the source in small letters.
         version: that of the target's server.
+        charsets: those of the target's server. With them, a text that it would cut raises ReplicationError.
     """
 
     def __init__(
@@ -114,6 +118,7 @@ class RowWriter:
         hidden: frozenset[str] = frozenset(),
         names: Mapping[str, str] | None = None,
         version: tuple[int, int, int] = (0, 0, 0),
+        charsets: Charsets | None = None,
     ) -> None:
         self._names = names or {}
         self._name = quoted(*target.name).encode()
@@ -124,6 +129,7 @@ class RowWriter:
         self._fields: list[_Field] = []
         self._constants: list[tuple[bytes, bytes]] = []
         """Names and values of hidden columns."""
+        self._limits: list[TextLimit] = []
         by_name: dict[str, _Field] = {}
         for index, column in enumerate(source.columns):
             assert column.name is not None
@@ -138,16 +144,21 @@ class RowWriter:
                     raise ReplicationError(f"{target.name}.{name} cannot be hidden: it identifies the rows")
                 self._constants.append((quoted(name).encode(), _nothing(other)))
                 continue
-            writer = literal_writer(column.kind, _charset(column, other, collations))
+            charset = _charset(column, other, collations)
+            writer = literal_writer(column.kind, charset)
             if column.kind is other.kind is Kind.JSON:
                 writer = JsonWriter(version, f"{source.schema}.{source.name}.{column.name}")
             # A generated column is not written, but may identify the row.
             by_name[name] = _Field(index, quoted(name).encode(), writer, other, column.kind)
             if not other.is_generated:
                 self._fields.append(by_name[name])
+                if charsets and other.charset and column.kind is other.kind is Kind.STRING:
+                    self._limits.append(TextLimit(index, column, charset or "binary", target.name, other, charsets))
+        self._other_limits = [each for each in self._limits if not each.is_of_source]
         self._inserts: dict[tuple[int, ...], tuple[bytes, list[_Field]]] = {}
         """The beginning of a statement, and the columns that it writes, by the columns that rows do not have."""
         self._enums = [each for each in self._fields if each.column.kind is Kind.ENUM]
+        self._floats = [each for each in self._fields if each.column.kind in (Kind.FLOAT, Kind.DOUBLE)]
         self._key = [by_name[name] for name in target.key if name in by_name]
         if len(self._key) < len(target.key):
             self._key = []
@@ -163,6 +174,9 @@ class RowWriter:
             # In MySQL 5.7, IF drops the types inside JSON. The second path finds nothing, which gives NULL.
             path = b"IF(%s AND %s IS NOT NULL, '$[0]', '$[1]')" % (checked, first)
             unchanged = b"JSON_EXTRACT(JSON_ARRAY(%s), %s)" % (first, path)
+        elif written and written[0].column.kind is Kind.ENUM and written[0] in self._key:
+            # Only a plain copy gives back the error value without one more warning.
+            unchanged = b"IF(%s, 1, 1), %s = VALUES(%s)" % (checked, first, first)
         elif written and written[0].column.kind is Kind.ENUM:
             # As text, the error value would become the member ''.
             unchanged = b"IF(%s, %s + 0, %s + 0)" % (checked, first, first)
@@ -203,6 +217,8 @@ class RowWriter:
 
         With ``keeps_existing`` a row whose key exists is left out. Any other duplicate gives the error COLLISION.
         """
+        if self._other_limits:
+            check_texts(self._other_limits, rows)
         absent = tuple(each.index for each in self._fields if rows[0][each.index] is ABSENT)
         found = self._inserts.get(absent)
         if found is None:
@@ -227,12 +243,16 @@ class RowWriter:
 
     def upsert(self, row: Row) -> RowStatement:
         """Insert a row, or overwrite the one with its key. Any other duplicate gives the error COLLISION."""
+        # Records do not tell the types of the source's columns.
+        check_texts(self._limits, [row])
         statement = self.insert([row])
         statement.tail, statement.counts = self._overwrite, False
         return statement
 
     def update(self, before: Row, after: Row) -> RowStatement | None:
         """Change a row; None if no column that is written has changed."""
+        if self._other_limits:
+            check_texts(self._other_limits, [after])
         changes = []
         is_changed = False
         for each in self._fields:
@@ -256,6 +276,7 @@ class RowWriter:
 
     def overwrite(self, current: Row, after: Row) -> RowStatement:
         """Give all columns of a row the values of another one. ``current`` needs only the key."""
+        check_texts(self._other_limits, [after])
         changes = [
             each.name + b" = " + each.write(after[each.index])
             for each in self._fields
@@ -314,6 +335,12 @@ class RowWriter:
         # The text does not tell a date from a string, nor in MySQL 5.7 these two numbers.
         typed = [each for each in documents if each.column.kind is Kind.JSON]
         tests += [has_types_of(each.column.name, row[each.index]).encode() for each in typed]
+        for each in self._floats:
+            # 0 equals -0, but their angles differ. Not each target keeps the sign, so a row with -0 is only preferred.
+            if row[each.index] == 0 and copysign(1, row[each.index]) > 0:
+                parts.append(b"ATAN2(%s, -1) > 0" % each.name)
+            elif row[each.index] == 0:
+                tests.append(b"ATAN2(%s, -1) < 0" % each.name)
         order = b", ".join(test + b" DESC" for test in tests)
         return b" AND ".join(parts) + (b" ORDER BY " + order if order else b"") + b" LIMIT 1"
 
@@ -367,6 +394,9 @@ def _same(each: _Field, value: Any) -> bytes:
         return b"(%s = %s OR CAST(%s AS BINARY) = CAST(%s AS BINARY))" % (each.name, document, each.name, document)
     if each.column.kind in (Kind.GEOMETRY, Kind.VECTOR):
         return b"CAST(" + each.name + b" AS BINARY) = " + literal
+    if isinstance(value, float) and value == 0:
+        # After =, the optimizer would put the literal in place of the column in a test of the sign.
+        return each.name + b" BETWEEN 0 AND 0"
     return each.name + b" = " + literal
 
 

@@ -15,6 +15,7 @@ from corral.mysql.binlog.events import Change
 from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.errors import ConflictError, ReplicationError
 from corral.mysql.findings import raise_for_errors
+from corral.mysql.schema.charsets import Charsets
 from corral.mysql.schema.definitions import show_create_table
 from corral.mysql.schema.dialects import translated
 from corral.mysql.schema.foreign_keys import ForeignKeys, read_foreign_keys
@@ -116,6 +117,7 @@ class Target:
         self._parents: dict[TableName, set[TableName]] = {}
         self._triggers_due_s: dict[TableName, float] = {}
         self._collations = collations
+        self._charsets = Charsets(partial(query, self._connection))
         self._store = CheckpointStore(task)
         self._is_two_way = is_two_way
         self._selection = selection or Selection()
@@ -275,6 +277,7 @@ class Target:
                 ),
                 names=self._selection.column_names(TableName(source.schema, source.name)),
                 version=self.server.number,
+                charsets=self._charsets,
             )
         return writer
 

@@ -377,7 +377,7 @@ def test_xa_transactions_and_new_events(pair: tuple[Database, Database]) -> None
         assert target.run(rows) == source.run(rows)
     documents = [database.run("SELECT j FROM x.t WHERE id = 1")[0][0] for database in pair]
     assert json.loads(documents[0]) == json.loads(documents[1])
-    assert target.run("SELECT COUNT(*) FROM corral_replicator.prepared") == ((0,),)
+    assert not target.run("SELECT 1 FROM corral_replicator.prepared WHERE transaction <> 'temporary tables'")
 
 
 @first_pairs(2)

@@ -17,10 +17,12 @@ from corral.mysql.checks.task import check_task
 from corral.mysql.errors import PurgedError, ReplicationError, UnreachableError
 from corral.mysql.schema.selection import TableName
 from corral.mysql.settings import Topics, read_task
+from corral.mysql.sinks.database.target import Target
 from corral.mysql.sinks.database.triggers import check_triggers
 from corral.mysql.source.database import Source
 from corral.mysql.source.log_identity import _creation_time
 from corral.mysql.source.start_position import read_position
+from corral.mysql.verify.comparison import compare
 from corral.testing import Broker
 from tests.support.interop.databases import Database
 from tests.support.interop.replicated import LIMIT_S, Task, address, difference
@@ -296,13 +298,15 @@ def test_a_table_without_a_key_is_read_as_it_was_at_its_position(mariadb, engine
         assert list(batches) == [[(1,)]]
 
 
-def test_a_cascade_needs_no_key_that_a_later_rename_brings(mysql, mariadb):
+@pytest.mark.parametrize("is_included", [True, False])
+def test_a_cascade_needs_no_key_that_a_later_rename_brings(mysql, mariadb, is_included):
+    name = f"online{is_included:d}"
     tables = [f"CREATE TABLE {table} (id INT PRIMARY KEY)" for table in ("parent", "child")]
-    mysql.run("CREATE DATABASE online", "USE online", *tables, "INSERT INTO parent VALUES (1), (2)")
-    with Task(mysql, mariadb, "online", include=("online",)) as task:
+    mysql.run(f"CREATE DATABASE {name}", f"USE {name}", *tables, "INSERT INTO parent VALUES (1), (2)")
+    with Task(mysql, mariadb, name, include=(name,), exclude=() if is_included else (f"{name}._*",)) as task:
         task.catch_up()
     mysql.run(
-        "USE online",
+        f"USE {name}",
         "CREATE TABLE _child_new (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE)",
         "INSERT INTO _child_new VALUES (1), (2)",
         "SET timestamp = UNIX_TIMESTAMP() + 2",
@@ -312,7 +316,156 @@ def test_a_cascade_needs_no_key_that_a_later_rename_brings(mysql, mariadb):
     )
     with task:
         task.catch_up()
-    assert mariadb.run("SELECT id FROM online.child") == ((2,),)
+    assert mariadb.run(f"SELECT id FROM {name}.child") == ((2,),)
+
+
+@pytest.mark.parametrize(("kind", "other"), [("mysql", "mariadb"), ("mariadb", "mysql")])
+def test_only_the_log_excuses_a_foreign_key_that_the_target_lacks(request, kind, other, monkeypatch):
+    monkeypatch.setattr("corral.mysql.source.later_changes._EVENTS_PER_QUERY", 3)
+    source, target = map(request.getfixturevalue, (kind, other))
+    name = f"lost_{kind}"
+    use = f"USE {name}"
+    add = "ALTER TABLE {0} ADD CONSTRAINT {0}_{1} FOREIGN KEY ({1}) REFERENCES parent (id) ON DELETE CASCADE".format
+    tables = [f"CREATE TABLE {table} (id INT PRIMARY KEY, p INT)" for table in ("parent", "child", "late")]
+    source.run(f"CREATE DATABASE {name}", use, *tables, add("child", "id"))
+    source.run(use, *(f"INSERT INTO {table} (id) VALUES (1), (2)" for table in ("parent", "child")))
+    with Task(source, target, name, include=(name,)) as task:
+        task.catch_up()
+    target.run(use, "ALTER TABLE child DROP FOREIGN KEY child_id")
+    source.run(
+        use,
+        *["SET binlog_transaction_compression = ON"] * (kind == "mysql"),
+        "DELETE FROM parent WHERE id = 1",
+        "ALTER TABLE child ADD v INT",
+        "FLUSH BINARY LOGS",
+        "INSERT INTO late VALUES (2, 2)",
+        add("child", "p"),
+        add("late", "id"),
+    )
+    with task, pytest.raises(ReplicationError, match=f"can change {name}.child .* the target lacks that key"):
+        task.catch_up()
+    target.run(use, add("child", "id"))
+    with task:
+        task.catch_up()
+    assert difference(source, target, f"{name}.child", f"{name}.late") == []
+
+
+@pytest.mark.parametrize(
+    ("name", "ours", "theirs", "fitting", "cut"),
+    [
+        ("spaces", "VARCHAR(9)", "VARCHAR(3)", "'äö '", "'abc '"),
+        ("lines", "CHAR(9) CHARSET utf16le", "CHAR(3)", "'ab\\n'", "'abc\\n'"),
+        ("bytes", "TINYTEXT CHARSET latin1", "TINYTEXT", "RPAD('ä', 254, ' ')", "RPAD('ä', 255, ' ')"),
+    ],
+)
+def test_a_narrower_column_keeps_the_end_of_a_text(mariadb, mysql, name, ours, theirs, fitting, cut):
+    name = f"cut_{name}"
+    for server, column in ((mariadb, ours), (mysql, theirs)):
+        server.run(f"CREATE DATABASE {name}", f"CREATE TABLE {name}.t (id INT PRIMARY KEY, v {column})")
+    mariadb.run(f"INSERT INTO {name}.t VALUES (1, {fitting}), (2, NULL), (3, ''), (4, {cut})")
+    refusal = pytest.raises(ReplicationError, match=r"t\.v is .* would drop the white space")
+    with Task(mariadb, mysql, name, include=(name,)) as task, refusal:
+        task.catch_up()
+    mariadb.run(f"DELETE FROM {name}.t WHERE id = 4")
+    with task:
+        task.catch_up()
+        assert mysql.run(f"SELECT * FROM {name}.t") == mariadb.run(f"SELECT * FROM {name}.t")
+        mariadb.run(f"UPDATE {name}.t SET v = {cut} WHERE id = 2")
+        with refusal:
+            task.catch_up()
+
+
+@pytest.mark.parametrize(("kind", "other"), [("mysql", "mariadb"), ("mariadb", "mysql")])
+def test_a_temporary_table_may_be_older_than_the_task(request, kind, other, caplog):
+    source, target = map(request.getfixturevalue, (kind, other))
+    name = f"hiding_{kind}"
+    source.run(
+        f"CREATE DATABASE {name}",
+        f"USE {name}",
+        *(f"CREATE TABLE {table} (id INT PRIMARY KEY) SELECT 1 AS id" for table in "tu"),
+        "CREATE PROCEDURE p() BEGIN CREATE TEMPORARY TABLE x (id INT); TRUNCATE x; TRUNCATE u; END",
+    )
+    with source.connect(database=name) as session, session.cursor() as cursor:
+        cursor.execute("SET binlog_format = STATEMENT")
+        cursor.execute("CREATE TEMPORARY TABLE t (other INT)")
+        with Task(source, target, name, include=(name,)) as task:
+            task.catch_up()
+            source.run(f"CALL {name}.p()")
+            cursor.execute("ALTER TABLE u ADD v INT")
+            task.catch_up()
+        assert "is copied" not in caplog.text
+        with task:
+            for statement in ("TRUNCATE t", "ALTER TABLE t ADD w INT", "CREATE TABLE made LIKE t"):
+                cursor.execute(statement)
+                task.catch_up()
+                assert difference(source, target, f"{name}.t", f"{name}.u") == []
+    assert difference(source, target, f"{name}.made") == []
+
+
+def test_mariadb_renames_temporary_and_real_tables_alike(mariadb, mysql):
+    use, reused = "USE alike", "SET pseudo_thread_id = 4242"
+    mariadb.run(
+        "CREATE DATABASE alike",
+        use,
+        *(f"CREATE TABLE {table} (id INT PRIMARY KEY) SELECT 1 AS id" for table in "tuv"),
+        "CREATE PROCEDURE p() BEGIN DO CONNECTION_ID(); TRUNCATE v; END",
+    )
+    with Task(mariadb, mysql, "alike", include=("alike",)) as task:
+        task.catch_up()
+        # With binlog_format=ROW, the log has only the RENAME.
+        mariadb.run(
+            use, "CREATE TEMPORARY TABLE t (id INT)", "SET timestamp = UNIX_TIMESTAMP() + 2", "RENAME TABLE t TO x"
+        )
+        # As after a crash of the source's primary, the log lacks the DROP.
+        create = (f"CREATE TEMPORARY TABLE {table} (id INT)" for table in "uv")
+        mariadb.run(use, reused, "SET binlog_format = MIXED", *create, "SET sql_log_bin = 0", "DROP TABLE u, v")
+        mariadb.run(use, reused, "RENAME TABLE u TO w")
+        task.catch_up()
+    assert mysql.run("SHOW TABLES FROM alike") == (("t",), ("v",), ("w",))
+    mariadb.kill()
+    mariadb.start()
+    mariadb.run(use, reused, "CALL p()")
+    with task:
+        task.catch_up()
+    assert difference(mariadb, mysql, "alike.t", "alike.v", "alike.w") == []
+
+
+def test_a_uuid_is_no_text(mariadb):
+    mariadb.run("CREATE DATABASE ids")
+    task = Task(mariadb, mariadb, "ids", include=("ids.a",), renamed={"ids.a": "b"})
+    for ours, theirs, count in (
+        ("UUID", "CHAR(36)", 1),
+        ("INET6", "TEXT", 1),
+        ("CHAR(36)", "UUID", 1),
+        ("UUID", "UUID", 0),
+        ("UUID", "BINARY(16)", 0),
+        ("BINARY(16)", "UUID", 0),
+    ):
+        mariadb.run(f"CREATE OR REPLACE TABLE ids.a (v {ours})", f"CREATE OR REPLACE TABLE ids.b (v {theirs})")
+        assert ["changes values" in error for error in errors_of(task)] == [True] * count, (ours, theirs)
+        (result,) = compare(task.settings, 0, lambda *_: None)
+        assert result.is_same == (theirs not in ("CHAR(36)", "TEXT"))
+
+
+def test_rows_without_a_key_can_differ_in_the_sign_of_zero(mysql):
+    mysql.run("CREATE DATABASE signs", "CREATE TABLE signs.t (d DOUBLE, n INT)")
+    mysql.run("INSERT INTO signs.t VALUES (0, 1), (-0e0, 1), (-0e0, 2), (0, 2)")
+    with Task(mysql, mysql, "signs", include=("signs",), renamed={"signs": "signs_copy"}) as task:
+        wait_until(lambda: task.error or (task.status and not task.status.tables_left), limit_s=LIMIT_S)
+        mysql.run("DELETE FROM signs.t WHERE CONCAT(d, n) IN ('-01', '02')")
+        wait_for_rows(task, "SELECT CONCAT(d, n) FROM signs_copy.t ORDER BY n", (("01",), ("-02",)))
+
+
+@pytest.mark.parametrize("kind", ["mariadb", "mysql"])
+def test_a_key_with_the_error_value_of_an_enum_is_written_twice(request, kind):
+    server, name = request.getfixturevalue(kind), TableName("twice", "t")
+    server.run("CREATE DATABASE twice", "CREATE TABLE twice.t (e ENUM('a', '') PRIMARY KEY)")
+    with closing(Source(address(server))) as source, closing(Target(address(server), "t", source.collations)) as target:
+        for _ in range(2):
+            target.insert_copied(source.reader(source.schema(name)).table, name, [(0,), (2,)], may_exist=True)
+            target.flush()
+        target.commit_rows()
+    assert server.run("SELECT e + 0 FROM twice.t ORDER BY e") == ((0,), (2,))
 
 
 def test_times_in_the_format_of_mariadb_5_are_refused(mariadb, mysql):
@@ -495,11 +648,13 @@ def test_partitions_that_were_added_behind_a_task_stop_it(broker, mariadb):
         ("priced", "DECIMAL(8, 2)", "1.2300", "1.2345"),
         ("stamped", "TIMESTAMP NULL", "2020-01-01T00:00:00Z", "2020-01-01T00:00:00.5Z"),
         ("timed", "TIME(1)", 100_000, 110_000),
+        ("spaced", "VARCHAR(3)", "ab ", "abc "),
+        ("padded", "CHAR(3)", "a", "a "),
     ],
 )
 def test_a_value_from_a_topic_is_not_rounded(broker, mariadb, name, column, exact, finer):
     task = FromTopic(broker, mariadb, name, f"v {column}")
     task.send(1, v=exact)
     task.send(2, v=finer)
-    with task, pytest.raises(ReplicationError, match=f"{task.topic}:0:1: .* does not fit the type of the column v"):
+    with task, pytest.raises(ReplicationError, match=f"{task.topic}:0:1: .*(type of the column v|white space)"):
         task.fail()

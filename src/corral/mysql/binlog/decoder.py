@@ -184,7 +184,7 @@ class Decoder:
         self._head_sizes = b"\0" + data[76:-1]
         self._map_start = 19 + self._head_size(TABLE_MAP, 8)
         self._tables.clear()
-        return Format(header, version)
+        return Format(header, version, any(data[71:75]))
 
     def _head_size(self, kind: int, default: int) -> int:
         """The size of the fixed part of an event, which newer servers may make longer."""

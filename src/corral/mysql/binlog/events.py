@@ -48,6 +48,8 @@ class Format:
 
     header: Header
     server_version: str
+    is_first_after_start: bool = False
+    """Whether the server began the file when it started, and the reader has had none of its transactions."""
 
 
 @dataclass(slots=True)

@@ -9,7 +9,7 @@ from dataclasses import replace
 from functools import cache
 from typing import TYPE_CHECKING
 
-from corral.mysql.binlog.events import Change, Heartbeat, Query, Rows, TransactionStart
+from corral.mysql.binlog.events import Change, Format, Heartbeat, Query, Rows, TransactionStart
 from corral.mysql.binlog.tracker import Tracker
 from corral.mysql.checks.binlog import check_time_format
 from corral.mysql.errors import ReplicationError
@@ -89,6 +89,8 @@ class Pipeline:
         for name, state in stored.tables.items():
             self._snapshot.update(name, state)
         position = start or stored.position or self._first_position()
+        if start or stored.position is None:
+            self._statements.temporary.begin()
         read_from = start or stored.read_from or position
         self._is_replaying = read_from != position
         """Whether the binlog is before the checkpoint, and is read only for its prepared transactions."""
@@ -164,6 +166,8 @@ class Pipeline:
                 self.reporter.tick()
             elif isinstance(passed, Query) and passed.text != b"BEGIN" and not self._is_known:
                 self._apply_statement(passed)
+            elif isinstance(passed, Format) and not self._is_replaying:
+                self._statements.temporary.follow_format(passed)
             if not tracker.is_in_transaction and (is_end or isinstance(passed, Heartbeat)):
                 self.last_applied = tracker.transaction.id
                 self._advance(is_end=is_end, has_more=has_more())
@@ -261,7 +265,12 @@ class Pipeline:
             self._skip(statement.text, statement.tables)
         elif statement is not None:
             self._statements.check(statement)
-            self._sink.apply_ddl(statement, event, self._tracker.transaction)
+            if statement.is_doubtful:
+                names = [name for name in dict.fromkeys(statement.tables) if self._is_selected(name)]
+                cause = f"connection {event.thread} may have meant a temporary table in {statement.text[:200]}"
+                self._sink.replace_tables(names, cause, self._position)
+            else:
+                self._sink.apply_ddl(statement, event, self._tracker.transaction)
 
     def _skip(self, change: str, tables: list[TableName]) -> None:
         self._is_skipping = True

@@ -73,6 +73,8 @@ class Statement:
     mentions: list[Mention] = field(default_factory=list)
     """All names of tables, also of those that it only refers to."""
     is_temporary: bool = False
+    is_doubtful: bool = False
+    """Whether its names may be those of temporary tables as well as those of real ones."""
     is_conditional: bool = False
     """``IF EXISTS`` or ``IF NOT EXISTS``."""
     replaces: bool = False

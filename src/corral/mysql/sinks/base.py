@@ -146,6 +146,12 @@ class Sink(ABC):
     def apply_ddl(self, statement: Statement, event: Query, transaction: Transaction) -> None:
         """Follow DDL, and restart the snapshot of the pending tables that it changes."""
 
+    def replace_tables(self, names: list[TableName], cause: str, position: Position) -> None:
+        """In place of :meth:`apply_ddl`, if it is unknown whether the DDL has changed these tables."""
+        for name in names:
+            self.note_gap(name, cause, position)
+            self.restart_snapshot(name)
+
     # The snapshot
 
     def create_table(self, name: TableName, definition: str) -> None:

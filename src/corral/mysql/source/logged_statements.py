@@ -39,7 +39,7 @@ class LoggedStatements:
         self._selection = selection
         self._programs: dict[tuple[str, TableName], bool] = {}
         """Whether the source has a view, trigger or function, by the query and the name."""
-        self.temporary = TemporaryTables(temporary, is_mariadb=source.server.is_mariadb)
+        self.temporary = TemporaryTables(source, selection, temporary)
 
     def read(self, event: Query) -> Statement | None:
         """The statement of an event; None if it cannot have changed anything that is copied."""

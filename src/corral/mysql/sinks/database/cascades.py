@@ -7,19 +7,20 @@ without checks, and a child that misses a cascade is copied again.
 
 from __future__ import annotations
 
-import math
 from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from corral.mysql.binlog.events import Change
+from corral.mysql.binlog.positions import Position
 from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.statement_tokens import names_in
 from corral.mysql.sinks.database.copied_tables import Treatment
 from corral.mysql.source.cascades import unlogged_effects
+from corral.mysql.source.later_changes import LaterChanges
 
 if TYPE_CHECKING:
     from corral.mysql.binlog.events import Rows
-    from corral.mysql.schema.foreign_keys import ForeignKey, ForeignKeys
+    from corral.mysql.schema.foreign_keys import ForeignKeys
     from corral.mysql.schema.selection import Selection, TableName
     from corral.mysql.sinks.database.copied_tables import CopiedTables
     from corral.mysql.sinks.database.target import Target
@@ -40,8 +41,7 @@ class Cascades:
         self._condition = cache(selection.condition)
         self._targets: dict[TableName, TableName | None] = {}
         self._sources: dict[TableName, list[TableName]] = {}
-        self._later_keys_s = math.inf
-        """After this time of the source, a key counts that :meth:`_ignore_later_keys` has found."""
+        self._later = LaterChanges(source)
 
     def add_keys_of_target(self, keys: ForeignKeys) -> None:
         """The target has the keys of the task's position. Since then, the source may have dropped or moved one."""
@@ -76,14 +76,11 @@ class Cascades:
         effects = unlogged_effects(self._source, self._selection, event, name)
         return {child: via for child, via in effects.items() if self._target_of(child) is not None}
 
-    def follow(self, event: Rows, name: TableName) -> None:
-        """Call this before an event of any table is applied. Raises ReplicationError."""
-        if event.header.timestamp > self._later_keys_s:
-            self._later_keys_s = math.inf
-            self._source.forget_schemas()
+    def follow(self, event: Rows, name: TableName, file: str, offset: int) -> None:
+        """Call this before an event of any table is applied, with its place in the log. Raises ReplicationError."""
         effects = self.effects(event, name)
         if self._missed(event, name, effects) is not None or self._without_key(effects):
-            self._ignore_later_keys(event, name)
+            self._ignore_later_keys(event, name, Position(file, offset, ""))
             effects = self.effects(event, name)
         for child in effects:
             self._tables.note_cascade(child)
@@ -117,7 +114,7 @@ class Cascades:
             if self._tables.is_complete(child) and keys().other_lacks_key_of(child, self._selection.has)
         ]
 
-    def _ignore_later_keys(self, event: Rows, name: TableName) -> None:
+    def _ignore_later_keys(self, event: Rows, name: TableName, position: Position) -> None:
         """In a backlog, the source has keys that the log has yet to add.
 
         That the target lacks one is no proof: a person may have created the table without it.
@@ -129,24 +126,8 @@ class Cascades:
             if key.child not in children or not self._tables.is_complete(key.child):
                 continue
             # The same key under another name is listed twice, and the target's one stays.
-            if not keys.does_more_than_other(key):
-                continue
-            defined_s = self._source.defined_at_s(key.child)
-            if defined_s >= event.header.timestamp:
+            if keys.does_more_than_other(key) and self._later.may_add(key, position):
                 keys.keep_other_actions(key)
-                self._later_keys_s = min(self._later_keys_s, defined_s)
-            elif self._is_renamed_later(key, keys):
-                keys.keep_other_actions(key)
-
-    def _is_renamed_later(self, key: ForeignKey, keys: ForeignKeys) -> bool:
-        """Whether the target has a key on a table that the source has renamed since, as in an online schema change.
-
-        In MySQL 8, the time of a table's definition does not tell of a rename.
-        """
-        return any(
-            (each.parent, each.columns) == (key.parent, key.columns) and self._source.cached_schema(each.child) is None
-            for each in keys.keys
-        )
 
     def _missed(
         self, event: Rows, name: TableName, effects: dict[TableName, set[TableName]]

@@ -96,6 +96,13 @@ class SchemaApplier:
         else:
             self._alter_table(change)
 
+    def replace_tables(self, names: list[TableName], reason: str) -> None:
+        """Copy tables again, in place of a statement."""
+        self._target.commit()
+        self._tables.note_ddl(names)
+        for name in names:
+            self._copy_again(name, reason)
+
     # Tables
 
     def _refuse_shared(self, statement: Statement, names: list[TableName]) -> None:

@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.mysql.binlog.events import Change
+from corral.mysql.binlog.events import Change, Rotation, TransactionStart
 from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.selection import TableName
 from corral.mysql.schema.tables import add_names
@@ -63,6 +63,8 @@ class DatabaseSink(Sink):
         self._tables = tables = CopiedTables(source, target, selection, self._snapshot, adjustments)
         self._ddl = SchemaApplier(source, target, selection, tables, adjustments, is_two_way=settings.two_way)
         self._cascades = Cascades(source, target, selection, tables, is_two_way=settings.two_way)
+        self._file, self._offset = "", 4
+        """Where the log is being read. After a start by GTIDs, the checkpoint may not tell that."""
         self._unchanged: set[TableName] = set()
         """Tables that this run has created, and that have only rows of their snapshot."""
         self._loops = LoopPrevention(target.server.identity, selection)
@@ -96,6 +98,10 @@ class DatabaseSink(Sink):
         self._target.close()
 
     def filter(self, event: Event) -> Iterator[Event]:
+        if isinstance(event, TransactionStart):
+            self._offset = event.header.start
+        elif isinstance(event, Rotation):
+            self._file = event.file
         for passed in self._loops.follow(event):
             yield passed
             if passed is not event:
@@ -105,6 +111,7 @@ class DatabaseSink(Sink):
                 self._tables.reconcile(fills_empty=False)
 
     def filter_batch(self, batch: Batch) -> None:
+        self._offset = batch.offset
         self._loops.follow_batch(batch)
 
     def describe(self, table: Table) -> None:
@@ -133,7 +140,7 @@ class DatabaseSink(Sink):
         return bool(self._cascades.effects(event, name))
 
     def follow_cascades(self, event: Rows, name: TableName) -> None:
-        self._cascades.follow(event, name)
+        self._cascades.follow(event, name, self._file, self._offset)
 
     def wants_rows(self, name: TableName) -> bool:
         if self._tables.treatment(name) is Treatment.SKIP:
@@ -158,6 +165,10 @@ class DatabaseSink(Sink):
 
     def apply_ddl(self, statement: Statement, event: Query, transaction: Transaction) -> None:
         self._ddl.apply(statement, event, transaction.id)
+        self._source.forget_schemas()
+
+    def replace_tables(self, names: list[TableName], cause: str, position: Position) -> None:
+        self._ddl.replace_tables(names, cause)
         self._source.forget_schemas()
 
     def create_table(self, name: TableName, definition: str) -> None:

@@ -7,17 +7,21 @@ import struct
 import time
 from datetime import timedelta
 from decimal import Decimal
+from typing import Any
 
 import pytest
 
 from corral.mysql.binlog.events import Change, Header, Rows, Transaction
 from corral.mysql.binlog.rows import ABSENT
-from corral.mysql.binlog.tables import Column, Kind, Table
+from corral.mysql.binlog.tables import BINARY, Column, Kind, Table
 from corral.mysql.errors import ReplicationError
-from corral.mysql.pipeline.ambiguous_values import Base64Check, DatetimeCheck, TimeCheck
+from corral.mysql.pipeline.ambiguous_values import Base64Check, DatetimeCheck
+from corral.mysql.pipeline.field_forms import OWN_MODES, Field, find_form
 from corral.mysql.pipeline.record_rows import ImageReader
 from corral.mysql.schema.selection import TableName
+from corral.mysql.schema.tables import TableColumn
 from corral.mysql.sinks.change_records import RecordEncoder
+from corral.mysql.sinks.record_version import read_units, write_version
 from corral.mysql.sinks.records import tables_from_json, tables_to_json
 from corral.mysql.source.snapshot import TableState
 
@@ -103,20 +107,93 @@ def test_a_time_in_another_unit_is_noticed(
         DatetimeCheck("t.c", lambda _: True, timedelta(microseconds=micros))(numbers[-1])
 
 
-def test_a_value_that_proves_its_form_excuses_only_the_doubts_that_chance_explains() -> None:
-    datetime = DatetimeCheck("t.c", lambda _: False, timedelta(microseconds=1))
-    for check, proof, excused, refused in (
-        (datetime, 1_700_000_000_000_000, 1_700_000_000_000, int(time.time()) * 1000 + 1),
-        (Base64Check("t.c", lambda _: False), "AQI=", "0102", "0102030405060708"),
-        (TimeCheck("t.c", lambda _: False), 3600 * 10**6, 45_296_000, None),
-    ):
-        with pytest.raises(ValueError, match="seems to"):
-            check(excused)
-        for value in (None, proof, excused, proof):
-            check(value)
-        if refused:
-            with pytest.raises(ValueError, match="seems to"):
-                check(refused)
+def test_a_time_that_proves_its_unit_excuses_only_the_doubts_that_chance_explains() -> None:
+    check = DatetimeCheck("t.c", lambda _: False, timedelta(microseconds=1))
+    with pytest.raises(ValueError, match="seems to"):
+        check(1_700_000_000_000)
+    for value in (None, 1_700_000_000_000_000, 1_700_000_000_000, 1_700_000_000_000_000):
+        check(value)
+    with pytest.raises(ValueError, match="seems to"):
+        check(int(time.time()) * 1000 + 1)
+
+
+def test_base64_that_looks_like_hex_needs_its_row_at_the_target() -> None:
+    Base64Check("t.c", lambda _: True, "")("0102030405060708")
+    with pytest.raises(ValueError, match="seems to be hex"):
+        Base64Check("t.c", lambda _: False, "")("0102030405060708")
+
+
+def test_the_version_tells_the_unit_of_each_datetime() -> None:
+    columns = [Column(18, bytes([digits]), Kind.DATETIME) for digits in (0, 3, 4, 6)] + [Column(10, b"", Kind.DATE)]
+    version = write_version(columns, ["a", 'b,;="ü', "c", None, "d"])
+    assert read_units(json.loads(f'"{version}"')) == {"a": "ms", 'b,;="ü': "ms", "c": "us"}
+    assert [read_units(each) for each in (write_version([], []), "0.1.0", "3.7.1.Final")] == [{}, None, None]
+
+
+MILLIS, MICROS = (Column(18, digits, Kind.DATETIME, name="v") for digits in (b"\0", b"\6"))
+TIME, DECIMAL = (Column(0, b"", kind, name="v") for kind in (Kind.TIME, Kind.DECIMAL))
+BLOB = Column(0, b"", Kind.STRING, name="v", collation=BINARY)
+ENUM = Column(0, b"", Kind.ENUM, name="v", members=(b"a", b"\xff", b"\xfe", b"b\xff"))
+DEBEZIUM, OWN = "3.7.1.Final", "0.1.0+corral"
+CONNECT = {"time_precision_mode": "connect"}
+AT, AT_MS = "1975-01-01 00:00:00", 157_766_400_000
+
+
+def read_field(column: Column, value: object, version: str, modes: dict[str, str], type_: str = "") -> object:
+    definition = TableColumn("v", "", column.kind, False, None, False, False)
+    field = Field("v", {"type": type_} if type_ else {}, column, definition, "t.v", lambda _: False)
+    schema, check = find_form(field, version, modes, is_snapshot=False)
+    reader = ImageReader(Table("a", "t", (column,), None), [{**schema, "field": "v"}], None, check and {"v": check})
+    return reader.row({"v": value})[0]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [
+        ((MICROS, AT_MS, f"{OWN};ms=v", {}), AT),
+        ((MILLIS, AT_MS * 1000, f"{OWN};us=v", CONNECT), AT),
+        ((MILLIS, AT_MS, DEBEZIUM, OWN_MODES), AT),
+        ((MICROS, AT_MS, DEBEZIUM, CONNECT), AT),
+        ((MILLIS, 0, DEBEZIUM, {}), "1970-01-01 00:00:00"),
+        ((MILLIS, None, OWN, {}), None),
+        ((TIME, 45_296_000, DEBEZIUM, OWN_MODES), "0:00:45.296000"),
+        ((TIME, 45_296_000, DEBEZIUM, CONNECT), "12:34:56.000000"),
+        ((TIME, 45_296_000, OWN, CONNECT), "0:00:45.296000"),
+        ((DECIMAL, "1234", OWN, {}), 1234),
+        ((DECIMAL, "1234", DEBEZIUM, OWN_MODES), 1234),
+        ((DECIMAL, "1234", DEBEZIUM, {}, "string"), 1234),
+        ((DECIMAL, "-123", DEBEZIUM, {}), -123),
+        ((DECIMAL, 1234.0, DEBEZIUM, {}), 1234),
+        ((BLOB, "0102", OWN, {}), b"\xd3]6"),
+        ((BLOB, "0102", DEBEZIUM, OWN_MODES), b"\xd3]6"),
+        ((BLOB, "0102", DEBEZIUM, {}, "bytes"), b"\xd3]6"),
+        ((BLOB, "0102", DEBEZIUM, {"binary_handling_mode": "base64"}, "string"), b"\xd3]6"),
+        ((ENUM, "b\ufffd", OWN, {}), 4),
+    ],
+)
+def test_a_value_whose_form_is_known(arguments: tuple[Any, ...], expected: object) -> None:
+    assert read_field(*arguments) == expected
+
+
+@pytest.mark.parametrize(
+    ("arguments", "problem"),
+    [
+        ((MILLIS, AT_MS, DEBEZIUM, {}), "set time_precision_mode"),
+        ((MICROS, AT_MS * 10**4, "", {}), "set time_precision_mode"),
+        ((TIME, 3600 * 10**6, DEBEZIUM, {}), "set time_precision_mode"),
+        ((MICROS, 1_700_000_000_000, DEBEZIUM, OWN_MODES), "seems to count milliseconds"),
+        ((MILLIS, 19_000, OWN, {}), "is no DATETIME"),
+        # That is -26588.24 in the mode precise.
+        ((DECIMAL, "1234", DEBEZIUM, {}), "set decimal_handling_mode"),
+        ((BLOB, "abcd", DEBEZIUM, {}), "set binary_handling_mode"),
+        # A VARCHAR with CHARSET binary that was created while Debezium was streaming.
+        ((BLOB, "abcd", DEBEZIUM, OWN_MODES, "string"), "has text for the bytes.*CHARSET binary"),
+        ((ENUM, "\ufffd", OWN, {}), "does not fit"),
+    ],
+)
+def test_a_form_is_not_guessed(arguments: tuple[Any, ...], problem: str) -> None:
+    with pytest.raises(ValueError, match=problem):
+        read_field(*arguments)
 
 
 def test_digits_that_debezium_drops_or_adds() -> None:

@@ -25,6 +25,7 @@ TOPICS = {"brokers": "b:1", "prefix": "p"}
         ({"where": {"a.t": "id > 1"}, "two_way": True}, "remove where"),
         ({"source": TOPICS, "conflicts": "source"}, "conflicts cannot be used if the source is topics"),
         ({"source": TOPICS | {"schemas": True}}, "schemas is not known"),
+        ({"source": TOPICS | {"decimal_handling_mode": "precise"}}, "'precise' is not supported; there are string"),
     ],
 )
 def test_a_setting_is_refused(table: dict[str, Any], message: str) -> None:

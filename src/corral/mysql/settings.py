@@ -6,7 +6,7 @@ import os
 import re
 import zlib
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from enum import Enum
 from pathlib import Path
 from typing import Any, Final
@@ -31,6 +31,15 @@ class ConflictRule(Enum):
     """The row with the larger value in a column, such as the time of its last change."""
 
 
+TIME_MODE, DECIMAL_MODE, BINARY_MODE = "time_precision_mode", "decimal_handling_mode", "binary_handling_mode"
+MODES: Final = {
+    TIME_MODE: ("adaptive_time_microseconds", "connect"),
+    DECIMAL_MODE: ("string",),
+    BINARY_MODE: ("bytes", "base64"),
+}
+"""Debezium's settings for the form of values, and those that can be read without schemas. Corral's is the first."""
+
+
 @dataclass(frozen=True, slots=True)
 class Topics:
     """Topics that get a record for each changed row."""
@@ -44,6 +53,8 @@ class Topics:
     """How often a heartbeat record is written; 0: never."""
     schemas: bool = False
     """Whether records carry their schemas, for Kafka Connect's JsonConverter."""
+    modes: Mapping[str, str] = field(default_factory=dict)
+    """For topics as a source: those of :data:`MODES` that their producer is said to have."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,7 +154,7 @@ def read_task(name: str, given: Mapping[str, Any]) -> TaskSettings:
     table = _Table(dict(given), name)
     table.only(_KEYS)
     renamed = table.part("rename")
-    topics = _read_topics(table.part("topics")) if "topics" in table else None
+    topics = _read_target_topics(table.part("topics")) if "topics" in table else None
     webhook = _read_webhook(table.part("webhook")) if "webhook" in table else None
     targets = [key for key in ("target", "topics", "webhook") if key in table]
     if len(targets) > 1:
@@ -182,14 +193,20 @@ def read_task(name: str, given: Mapping[str, Any]) -> TaskSettings:
     )
 
 
+def _read_target_topics(table: _Table) -> Topics:
+    table.only(("brokers", "prefix", "properties", "command_config", "heartbeat_s", "schemas"))
+    return _read_topics(table)
+
+
 def _read_source_topics(task: _Table) -> Topics | None:
     source = task.part("source")
     if "brokers" not in source:
         return None
     for key in sorted(task.given.keys() - _FROM_TOPICS):
         task.refuse(key, f"cannot be used if the source is topics: known are {', '.join(sorted(_FROM_TOPICS))}")
-    source.only(("brokers", "prefix", "properties", "command_config"))
-    return _read_topics(source)
+    source.only(("brokers", "prefix", "properties", "command_config", *MODES))
+    modes = {key: source.choice(key, {mode: mode for mode in MODES[key]}) for key in MODES if key in source}
+    return replace(_read_topics(source), modes=modes)
 
 
 def _filters(task: _Table) -> dict[str, str]:
@@ -205,7 +222,6 @@ def _filters(task: _Table) -> dict[str, str]:
 
 
 def _read_topics(table: _Table) -> Topics:
-    table.only(("brokers", "prefix", "properties", "command_config", "heartbeat_s", "schemas"))
     # The commands replace command_config by its settings when they read the file.
     table.refuse("command_config", "must be the path of a file, in tasks.toml")
     brokers, prefix, properties = table.text("brokers"), table.text("prefix"), table.part("properties")

@@ -21,7 +21,7 @@ from corral.mysql.findings import Finding
 from corral.mysql.pipeline import from_topics
 from corral.mysql.schema.selection import Selection, TableName
 from corral.mysql.servers import Address
-from corral.mysql.settings import TaskSettings, Topics, read_task
+from corral.mysql.settings import BINARY_MODE, TaskSettings, Topics, read_task
 from corral.mysql.sinks import topic_producer
 from corral.mysql.sinks.base import Checkpoint, SinkContext
 from corral.mysql.sinks.topic_positions import TopicPositions
@@ -368,8 +368,8 @@ def change(after: Any, before: Any = None, op: str = "c") -> dict[str, Any]:
     return {"op": op, "before": before, "after": after}
 
 
-def debezium(value: Any) -> tuple[Any, Any]:
-    return None, change({"v": value}) | {"source": {"version": "3.7.1.Final"}}
+def produced(value: Any, version: str = "3.7.1.Final", op: str = "c") -> dict[str, Any]:
+    return change({"v": value}, op=op) | {"source": {"version": version}}
 
 
 FOREIGN_RECORDS = {
@@ -382,11 +382,15 @@ FOREIGN_RECORDS = {
     "other_key": ("a INT PRIMARY KEY, b INT", [({"a": 1, "b": 1}, change({"a": 1, "b": 1}))], r"key .* is \(a, b\)"),
     "unavailable": ("v TEXT", [(None, change({"v": "__debezium_unavailable_value"}))], "lacks the value of v"),
     "floats": ("k FLOAT PRIMARY KEY", [({"k": 0.1}, change({"k": 0.1})), ({"k": 0.1}, None)], ()),
-    "millis": ("v DATETIME(6)", [(None, change({"v": 1_700_000_000_000}))], "seems to count milliseconds"),
-    "micros": ("v DATETIME", [(None, change({"v": 1_700_000_000_000_000}))], "seems to count microseconds"),
-    "hex": ("v BLOB", [debezium("0102")], "seems to be hex"),
-    "own_base64": ("v BLOB", [(None, change({"v": "0102"}))], ((b"\xd3]6",),)),
-    "daytime": ("v TIME(3)", [debezium(45_296_000)], "would become 45.296 seconds"),
+    "stated": ("v BLOB", [(None, produced(v)) for v in ("AQI=", "0102030405060708")], ":1: .*seems to be hex"),
+    "digits": ("v DECIMAL(9, 2)", [(None, produced(v)) for v in ("12.34", "1234")], ":1: .*set decimal_handling_mode"),
+    "own_key": (
+        "v DATETIME(6) PRIMARY KEY",
+        [({"v": 10**12}, produced(10**12, "0.1.0+corral;ms=v")), ({"v": 10**12}, None)],
+        (),
+    ),
+    "members": ("v SET('a') CHARSET binary", [(None, produced("a", op=op)) for op in "cr"], ":1: Debezium's snapshot"),
+    "hidden": ("v ENUM('a') CHARSET binary", [(None, produced("?", op="r"))], ((None,),)),
     "no_member": ("e ENUM('a')", [(None, change({"e": e})) for e in ("a", "", "a")], (("a",), ("",), ("a",))),
     "cut": ("e ENUM('a'), v CHAR", [(None, change({"e": "", "v": "ab"}))], "would change a value.*'v'"),
     "uuids": (
@@ -400,7 +404,10 @@ FOREIGN_RECORDS = {
 
 def test_records_of_other_producers_are_applied_or_refused(source: Database, monkeypatch: pytest.MonkeyPatch) -> None:
     def reader(table: str, **settings: Any) -> Task:
-        given = {"source": {"brokers": broker.address, "prefix": "p"}, "target": {}, "include": [f"others.{table}*"]}
+        topics = {"brokers": broker.address, "prefix": "p"} | (
+            {BINARY_MODE: "bytes"} if table in ("stated", "uuids") else {}
+        )
+        given = {"source": topics, "target": {}, "include": [f"others.{table}*"]}
         task = Task(source, source, table)
         task.settings = replace(read_task(table, given | settings), target=task.settings.target)
         return task
@@ -415,7 +422,8 @@ def test_records_of_other_producers_are_applied_or_refused(source: Database, mon
             for key, value in records:
                 producer.produce(f"p.others.{table}", value and json.dumps(value), key and json.dumps(key))
             producer.flush()
-            with reader(table, rename={"others.shared_too": "shared"}) as task:
+            hide = ["others.hidden.v"] if table == "hidden" else []
+            with reader(table, rename={"others.shared_too": "shared"}, hide=hide) as task:
                 if isinstance(expected, str):
                     with pytest.raises(ReplicationError, match=expected):
                         task.fail()
@@ -433,6 +441,8 @@ def test_records_of_other_producers_are_applied_or_refused(source: Database, mon
             "lossy",
             "lossy",
         ]
+        warnings = [check_task(reader(table).settings) for table in ("digits", "stated")]
+        assert [sum("_mode" in each.remedy for each in found) for found in warnings] == [1, 0]
         hiding = [reader("nulls", hide=[f"others.nulls.{column}"]).settings for column in "Kw"]
         assert [len(check_task(settings)) for settings in hiding] == [0, 1]
         # An open transaction holds back the records after it.

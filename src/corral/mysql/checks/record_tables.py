@@ -14,16 +14,18 @@ from corral.mysql.schema.definitions import column_tokens, show_create_table
 from corral.mysql.schema.selection import TableName
 from corral.mysql.schema.tables import read_schema
 from corral.mysql.servers import query
+from corral.mysql.settings import BINARY_MODE, DECIMAL_MODE, TIME_MODE
 from corral.mysql.sinks.topic_clients import has_positions, topic_name
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
 
     from corral.kafka.admin.cluster import TopicState
     from corral.mysql.schema.selection import Selection
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.settings import TaskSettings
 
+_MODES: Final = {Kind.TIME: TIME_MODE, Kind.DATETIME: TIME_MODE, Kind.DECIMAL: DECIMAL_MODE}
 _CASCADE: Final = re.compile(r"^  CONSTRAINT .* ON (DELETE|UPDATE) (CASCADE|SET NULL)", re.MULTILINE)
 
 
@@ -45,6 +47,20 @@ def check_record_tables(
     if schemas and not has_positions(settings.source_topics):
         show = partial(show_create_table, partial(query, target))
         yield from check_debezium_tables({schema: show(schema.name) or "" for schema in schemas.values()})
+        yield from _check_modes(schemas.values(), settings.source_topics.modes)
+
+
+def _check_modes(schemas: Iterable[TableSchema], stated: Mapping[str, str]) -> Iterator[Finding]:
+    """The run stops for one setting after the other. This names them all."""
+    columns: dict[str, list[str]] = {}
+    for schema in schemas:
+        for column in schema.columns:
+            setting = BINARY_MODE if column.kind is Kind.STRING and not column.charset else _MODES.get(column.kind)
+            if setting and setting not in stated:
+                columns.setdefault(setting, []).append(f"{schema.name}.{column.name}")
+    for setting, names in columns.items():
+        problem = f"records without schemas do not tell the form of {some(names)}, which stops the task"
+        yield Finding(False, problem, f"unless they have schemas, set {setting} in source to their producer's")
 
 
 def check_debezium_tables(definitions: Mapping[TableSchema, str]) -> Iterator[Finding]:

@@ -1,4 +1,4 @@
-"""Values whose record does not tell their unit or encoding. Only their size and their characters hint at it."""
+"""Values that contradict the mode which a task states for its records. Their size or their characters show that."""
 
 from __future__ import annotations
 
@@ -30,49 +30,29 @@ _DAYS: Final = range(366, 100_000)
 _HOUR_MS: Final = 3600 * 1000
 _HOUR_US: Final = 1000 * _HOUR_MS
 _RECENT_MS: Final = 30 * 24 * _HOUR_MS
-_HEX: Final = re.compile(r"([0-9a-f]{2})+")
-_LONG_HEX: Final = 16
+_HEX: Final = re.compile(r"[0-9a-f]{16,}")
 """Of random base64 with this length, one in four billion has only the characters of hex."""
 _TYPE_REMEDY: Final = "give the column the source's type, or let the producer write schemas"
-_MODE_REMEDY: Final = "let Debezium write schemas, or use its default time.precision.mode"
 _BY_HAND: Final = "is right, write the row by hand, and start the task"
 
 log = logging.getLogger("corral.replicator")
 
 
-class _Check:
-    """Judges the values for one column of the target."""
+class DatetimeCheck:
+    """Debezium's default mode has a unit for each precision. The target's is taken for the source's."""
 
-    def __init__(self, column: str, has_row: HasRow) -> None:
+    def __init__(self, column: str, has_row: HasRow, unit: timedelta) -> None:
         self._column = column
         self._has_row = has_row
+        self._unit = unit
+        self._counts_micros = unit.microseconds == 1
         self._is_proven = False
-        """Whether a value was possible only in the expected form. The producer can change its form at any time."""
+        """Whether a value was possible only in the expected unit. The producer can change its unit at any time."""
+        self._excused: int | None = None
+        """The unlikely number since the last proof. A second one is no coincidence."""
         self._is_confirmed = False
         """Whether the target had a doubtful value before the task wrote it."""
         self._has_warned = False
-
-    def _confirm(self, condition: str) -> bool:
-        self._is_confirmed = self._is_confirmed or self._has_row(condition)
-        return self._is_confirmed
-
-    def _warn(self, number: int, shown: str, remedy: str) -> None:
-        if not self._has_warned:
-            self._has_warned = True
-            log.warning(
-                "%s for %s is read as %s. If the source has another time, %s", number, self._column, shown, remedy
-            )
-
-
-class DatetimeCheck(_Check):
-    """Without schemas, the precision of the target's column is taken for the source's."""
-
-    def __init__(self, column: str, has_row: HasRow, unit: timedelta) -> None:
-        super().__init__(column, has_row)
-        self._unit = unit
-        self._counts_micros = unit.microseconds == 1
-        self._excused: int | None = None
-        """The unlikely number since the last proof. A second one is no coincidence."""
 
     def __call__(self, number: object) -> None:
         """Raises ValueError if the number almost surely has another unit, and warns if it may have one."""
@@ -92,9 +72,19 @@ class DatetimeCheck(_Check):
                     f"{number} for {self._column} seems to count {'days' if number in _DAYS else 'milliseconds'}, and"
                     f" would become {shown}: {_TYPE_REMEDY}. If that time {_BY_HAND}"
                 )
-            self._warn(number, shown, _TYPE_REMEDY)
+            self._warn(number)
         elif number and not (self._is_proven if self._counts_micros else number in _USUAL or number in _FOREVER):
-            self._warn(number, self._shown(number), _TYPE_REMEDY)
+            self._warn(number)
+
+    def _confirm(self, condition: str) -> bool:
+        self._is_confirmed = self._is_confirmed or self._has_row(condition)
+        return self._is_confirmed
+
+    def _warn(self, number: int) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            reading = f"{number} for {self._column} is read as {self._shown(number)}"
+            log.warning("%s. If the source has another time, %s", reading, _TYPE_REMEDY)
 
     def _shown(self, number: int) -> str:
         return (EPOCH + number * self._unit).isoformat(" ")
@@ -108,37 +98,22 @@ class DatetimeCheck(_Check):
         return self._counts_micros and is_date and number % _HOUR_US != 0
 
 
-class TimeCheck(_Check):
-    """With ``time.precision.mode=connect``, Debezium counts the milliseconds of a day in place of microseconds."""
+class Base64Check:
+    """Half of all hex is valid base64. So is the text of a hash."""
 
-    def __call__(self, number: object) -> None:
-        """Raises ValueError if the number seems to be a time of day in milliseconds, and warns if it may be one."""
-        if not isinstance(number, int) or not number or self._is_proven:
-            return
-        if not 0 < number < 24 * _HOUR_MS:
-            self._is_proven = True
-            return
-        shown = f"{number / 10**6} seconds"
-        is_unlikely = number >= _HOUR_MS and number % 10**6
-        if is_unlikely and not self._confirm("TIME_TO_SEC({0}) BETWEEN 3 AND 87 AND MICROSECOND({0})"):
-            raise ValueError(
-                f"{number} for {self._column} seems to count milliseconds, and would become {shown}: {_MODE_REMEDY}."
-                f" If that time {_BY_HAND}"
-            )
-        self._warn(number, shown, _MODE_REMEDY)
-
-
-class Base64Check(_Check):
-    """With ``binary.handling.mode=hex``, Debezium writes text of which half is valid base64, and the same schema."""
+    def __init__(self, column: str, has_row: HasRow, remedy: str) -> None:
+        self._column = column
+        self._has_row = has_row
+        self._remedy = remedy
+        self._is_confirmed = False
 
     def __call__(self, text: object) -> None:
         """Raises ValueError if the text seems to be hex."""
-        if not isinstance(text, str) or not text:
+        if self._is_confirmed or not isinstance(text, str) or not _HEX.fullmatch(text):
             return
-        if not _HEX.fullmatch(text):
-            self._is_proven = True
-        elif (len(text) >= _LONG_HEX or not self._is_proven) and not self._confirm(f"{{0}} = FROM_BASE64('{text}')"):
+        self._is_confirmed = self._has_row(f"{{0}} = FROM_BASE64('{text}')")
+        if not self._is_confirmed:
             raise ValueError(
-                f"{text!r:.100} for {self._column} seems to be hex: use Debezium's default binary.handling.mode. If"
-                f" base64 {_BY_HAND}"
+                f"{text!r:.100} for {self._column} seems to be hex: use Debezium's default binary.handling.mode."
+                f" {self._remedy}. If base64 {_BY_HAND}"
             )

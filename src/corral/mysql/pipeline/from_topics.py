@@ -105,7 +105,8 @@ class _Follower:
         self._settings = settings
         self._consumer = consumer
         self._target = target
-        self._applier = RecordApplier(target, tables, settings.selection)
+        assert settings.source_topics is not None
+        self._applier = RecordApplier(target, tables, settings.selection, settings.source_topics)
         self._offsets = _read_offsets(start.gtids) if start else {}
         self._topic_ids: dict[str, str] = json.loads(start.server or "{}") if start else {}
         self._topics: dict[str, tuple[TableName | None, int]] = {}

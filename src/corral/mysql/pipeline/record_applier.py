@@ -10,21 +10,21 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.mysql.binlog.tables import BINARY, Kind
 from corral.mysql.checks.record_tables import check_debezium_tables
 from corral.mysql.errors import ReplicationError
-from corral.mysql.pipeline.ambiguous_values import Base64Check, DatetimeCheck, TimeCheck
+from corral.mysql.pipeline.field_forms import OWN_MODES, Field, find_form, is_debezium
 from corral.mysql.pipeline.record_rows import ImageReader, scale_of
 from corral.mysql.schema.definitions import show_create_table
 from corral.mysql.servers import quoted
-from corral.mysql.sinks.json_columns import time_unit
+from corral.mysql.sinks.topic_clients import has_positions
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
     from corral.mysql.binlog.rows import Row
-    from corral.mysql.binlog.tables import Column
+    from corral.mysql.pipeline.field_forms import Check
     from corral.mysql.schema.selection import Selection, TableName
+    from corral.mysql.settings import Topics
     from corral.mysql.sinks.database.row_statements import RowWriter
     from corral.mysql.sinks.database.target import Target
     from corral.mysql.source.database import Source
@@ -32,8 +32,6 @@ if TYPE_CHECKING:
 _UNAVAILABLE: Final = "__debezium_unavailable_value"
 _PLACEHOLDERS: Final = (_UNAVAILABLE, base64.b64encode(_UNAVAILABLE.encode()).decode())
 """What Debezium writes for a TEXT or BLOB that the binlog lacks."""
-_DEBEZIUM_VERSION: Final = re.compile(r"[\d.]+[.-][A-Z]")
-"""As 3.7.1.Final. Corral's versions have no capitals."""
 _NEXT_NUMBER: Final = re.compile(r" AUTO_INCREMENT=\d+")
 
 log = logging.getLogger("corral.replicator")
@@ -42,11 +40,14 @@ log = logging.getLogger("corral.replicator")
 class RecordApplier:
     """Gives each row the values of its last record. So a repeated record leaves no second row."""
 
-    def __init__(self, target: Target, tables: Source, selection: Selection) -> None:
+    def __init__(self, target: Target, tables: Source, selection: Selection, topics: Topics) -> None:
         """``tables`` is a connection to the target, too."""
         self._target = target
         self._tables = tables
         self._selection = selection
+        self._topics = topics
+        self._versions: dict[TableName, str] = {}
+        """The ``source.version`` of each topic's last record with a row. It stands for that of a tombstone."""
         self._readers: dict[TableName, dict[tuple[object, ...], tuple[ImageReader, tuple[str, ...]]]] = {}
         """For each table of the target and each form of records, with the target's columns for their key."""
         self._definitions: dict[TableName, str] = {}
@@ -71,12 +72,16 @@ class RecordApplier:
             # After compaction, the tombstone may be all that is left of a delete.
             image, schema = ({}, {}) if key is None else _unwrapped(key)
             if identity:
-                self._target.put(*self._read(name, identity, image, schema), is_deleted=True)
+                self._target.put(*self._read(name, identity, image, schema, self._versions.get(name)), is_deleted=True)
             return
         envelope, schema = _unwrapped(value)
         operation, before, after = (envelope.get(field) for field in ("op", "before", "after"))
         schema = next((field for field in schema.get("fields", ()) if field["field"] == "after"), {})
-        read = partial(self._read, name, identity, schema=schema, is_debezium=_is_debezium(envelope))
+        source = envelope.get("source")
+        version = str(source.get("version")) if isinstance(source, dict) else ""
+        if operation != "t":
+            self._versions[name] = version
+        read = partial(self._read, name, identity, schema=schema, version=version, is_snapshot=operation == "r")
         if operation == "t" and is_ordered:
             self._target.delete_all(target)
         elif operation == "t":
@@ -115,18 +120,18 @@ class RecordApplier:
         identity: tuple[str, ...],
         image: dict[str, Any],
         schema: dict[str, Any],
+        version: str | None,
         *,
-        is_debezium: bool = False,
+        is_snapshot: bool = False,
     ) -> tuple[RowWriter, Row]:
         fields = schema.get("fields", ())
         if any(image.get(field) is None for field in identity):
             identity = ()
-        named = [f"{each['name']}{each.get('parameters')}" for each in fields if "name" in each]
-        texts = [each["field"] for each in fields if each.get("type") == "string"] if is_debezium else None
-        form, target = (name, identity, str(texts), *image, *named), self._selection.target(name)
+        types = [f"{each['name']}{each.get('parameters')}" if "name" in each else each.get("type") for each in fields]
+        form, target = (name, identity, version, is_snapshot, *image, *types), self._selection.target(name)
         readers = self._readers[target]
         if form not in readers:
-            readers[form] = self._reader(name, identity, list(image), fields, is_debezium=is_debezium)
+            readers[form] = self._reader(name, identity, list(image), fields, version, is_snapshot=is_snapshot)
         reader, key = readers[form]
         return self._target.writer(reader.table, target, key), reader.row(image)
 
@@ -136,16 +141,20 @@ class RecordApplier:
         identity: tuple[str, ...],
         fields: list[str],
         schemas: Sequence[Mapping[str, Any]],
+        version: str | None,
         *,
-        is_debezium: bool,
+        is_snapshot: bool,
     ) -> tuple[ImageReader, tuple[str, ...]]:
-        """What reads these fields for the columns of the target, and the columns that take the key."""
+        """What reads these fields for the columns of the target, and the columns that take the key.
+
+        ``version`` is None for a tombstone with which the run begins.
+        """
         target, names = self._selection.target(name), self._selection.column_names(name)
         self._target.forget_schemas()
         schema = self._tables.schema(target)
         if schema is None:
             raise _lacks(name, target)
-        if is_debezium and target not in self._warned:
+        if is_debezium(version or "") and target not in self._warned:
             self._warned.add(target)
             for finding in check_debezium_tables({schema: self._definitions[target]}):
                 log.warning("%s: %s", finding.problem, finding.remedy)
@@ -166,46 +175,36 @@ class RecordApplier:
             )
         # The writer renames columns itself.
         labels = {field: field if field.lower() in names else str(columns[field].name) for field in fields}
-        scales = {column.name: scale_of(column) for column in schema.columns}
+        definitions = {column.name: column for column in schema.columns}
+        hidden = self._selection.hidden_columns(name, fields)
+        given, modes = {each["field"]: each for each in schemas}, self._topics.modes
+        if version is None and not schemas and has_positions(self._topics):
+            modes = {**OWN_MODES, **modes}
+        forms: list[Mapping[str, Any]] = []
+        checks: dict[str, Check] = {}
+        scales = {}
+        for field, column in columns.items():
+            if field in hidden:
+                continue
+            label, definition = labels[field], definitions[str(column.name)]
+            has_row = partial(self._has_row, target, definition.name)
+            described = Field(field, given.get(field, {}), column, definition, f"{target}.{column.name}", has_row)
+            form, check = find_form(described, version or "", modes, is_snapshot=is_snapshot)
+            forms.append({**form, "field": label})
+            scales[label] = scale_of(definition)
+            if check is not None:
+                checks[label] = check
         labelled = tuple(replace(columns[field], name=labels[field]) for field in fields)
-        explicit = {each["field"] for each in schemas if "name" in each or each.get("type") == "bytes"}
-        checks = {
-            labels[field]: check
-            for field, column in columns.items()
-            if field not in explicit and (check := self._check(target, column, is_debezium=is_debezium))
-        }
-        reader = ImageReader(
-            replace(table, schema=name.schema, name=name.table, columns=labelled),
-            [{**each, "field": labels.get(each["field"])} for each in schemas],
-            {labels[field]: scales[str(columns[field].name)] for field in fields},
-            checks,
-        )
-        return reader, key
+        table = replace(table, schema=name.schema, name=name.table, columns=labelled)
+        return ImageReader(table, forms, scales, checks, {labels[field] for field in hidden}), key
 
-    def _check(self, table: TableName, column: Column, *, is_debezium: bool) -> Callable[[object], None] | None:
-        """What judges the values of a field whose form no schema tells. Only Debezium has a choice of forms."""
-
-        def has_row(condition: str) -> bool:
-            where = condition.format(quoted(str(column.name)))
-            return bool(self._target.query(f"SELECT 1 FROM {quoted(*table)} WHERE {where} LIMIT 1"))
-
-        label = f"{table}.{column.name}"
-        if column.kind is Kind.DATETIME:
-            return DatetimeCheck(label, has_row, time_unit(column))
-        if is_debezium and column.kind is Kind.TIME:
-            return TimeCheck(label, has_row)
-        if is_debezium and column.kind is Kind.STRING and column.collation == BINARY:
-            return Base64Check(label, has_row)
-        return None
+    def _has_row(self, table: TableName, column: str, condition: str) -> bool:
+        where = condition.format(quoted(column))
+        return bool(self._target.query(f"SELECT 1 FROM {quoted(*table)} WHERE {where} LIMIT 1"))
 
 
 def _lacks(name: TableName, target: TableName) -> ReplicationError:
     return ReplicationError(f"the target has no table {target}: create it, or exclude {name}")
-
-
-def _is_debezium(envelope: dict[str, Any]) -> bool:
-    source = envelope.get("source")
-    return isinstance(source, dict) and bool(_DEBEZIUM_VERSION.match(str(source.get("version"))))
 
 
 def _key_fields(key: bytes | None) -> tuple[str, ...]:

@@ -14,7 +14,7 @@ from corral.mysql.binlog.tables import BINARY, Kind
 from corral.mysql.sinks.json_columns import EPOCH, time_unit
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Collection, Mapping, Sequence
 
     from corral.mysql.binlog.rows import Row
     from corral.mysql.binlog.tables import Column, Table
@@ -53,10 +53,12 @@ class ImageReader:
         fields: Sequence[Mapping[str, Any]],
         scales: Mapping[str, int | None] | None = None,
         checks: Mapping[str, Callable[[object], None]] | None = None,
+        hidden: Collection[str] = (),
     ) -> None:
         """``table`` has the target's column for each field, and ``fields`` their schemas, if records carry them.
 
-        ``scales`` has :func:`scale_of` for each field. ``checks`` judge the values of some fields.
+        ``scales`` has :func:`scale_of` for each field. ``checks`` judge the values of some fields. Those that are
+        ``hidden`` become NULL, so their form does not matter.
         """
         columns = tuple(
             replace(column, collation=_UTF8MB4) if column.kind is Kind.STRING and column.collation != BINARY else column
@@ -74,7 +76,9 @@ class ImageReader:
             (index, checks[str(each.name)]) for index, each in enumerate(columns) if checks and each.name in checks
         ]
         self._readers = [
-            _unrounded(_reader(column, schemas.get(column.name, {})), (scales or {}).get(str(column.name)))
+            (lambda _: None)
+            if column.name in hidden
+            else _unrounded(_reader(column, schemas.get(column.name, {})), (scales or {}).get(str(column.name)))
             for column in columns
         ]
 
@@ -139,7 +143,9 @@ def _reader(column: Column, schema: Mapping[str, Any]) -> Callable[[Any], Any]:
         # Debezium writes a BIGINT UNSIGNED with a sign.
         return lambda value: _integer(value) % 2**64
     if kind in (Kind.ENUM, Kind.SET):
-        numbers = {member.decode(): number for number, member in enumerate(column.members or (), 1)}
+        # Records have U+FFFD for the bytes of a binary member that are not UTF-8, so several can look alike.
+        texts = [member.decode(errors="replace") for member in column.members or ()]
+        numbers = {text: at for at, text in enumerate(texts, 1) if "\ufffd" not in text or texts.count(text) == 1}
         if kind is Kind.ENUM:
             return ({"": 0} | numbers).__getitem__
         return lambda value: sum(1 << numbers[member] - 1 for member in value.split(",")) if value else 0

@@ -11,6 +11,7 @@ from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.errors import ReplicationError
 from corral.mysql.sinks.json_columns import json_writer
 from corral.mysql.sinks.old_keys import old_key_writer
+from corral.mysql.sinks.record_version import write_version
 from corral.version import __version__
 
 if TYPE_CHECKING:
@@ -30,10 +31,10 @@ _INSERT, _UPDATE = Change.INSERT, Change.UPDATE
 class Envelopes:
     """Writes what the records of a table have besides its rows."""
 
-    def __init__(self, server: str, schema: str, table: str) -> None:
+    def __init__(self, server: str, schema: str, table: str, version: str = __version__) -> None:
         """``server`` is Debezium's logical name of the source."""
         self._names = (
-            f',"source":{{"version":"{__version__}","connector":"mysql","name":{json_string(server)},'
+            f',"source":{{"version":"{version}","connector":"mysql","name":{json_string(server)},'
             f'"db":{json_string(schema)},"table":{json_string(table)},"sequence":null,"query":null,"ts_ms":'
         )
         self._origin: tuple[object, ...] = ()
@@ -72,9 +73,19 @@ class RecordEncoder:
     """Makes the records of one version of a table."""
 
     def __init__(
-        self, table: Table, labels: Sequence[str | None], server: str, decoders: Decoders, *, has_old_keys: bool = False
+        self,
+        table: Table,
+        labels: Sequence[str | None],
+        server: str,
+        decoders: Decoders,
+        *,
+        has_old_keys: bool = False,
+        tells_units: bool = False,
     ) -> None:
-        """``labels`` has the name of each column in the records; None if it is hidden."""
+        """``labels`` has the name of each column in the records; None if it is hidden.
+
+        For ``tells_units``, see ``record_version``.
+        """
         if not table.is_named:
             raise ReplicationError(
                 "topics need the names of columns in the log: set binlog_row_metadata=FULL at the source"
@@ -84,7 +95,8 @@ class RecordEncoder:
         self.table = table
         self.labels = labels
         self.decoders = decoders
-        self._envelopes = Envelopes(server, table.schema, table.name)
+        version = write_version(table.columns, labels) if tells_units else __version__
+        self._envelopes = Envelopes(server, table.schema, table.name, version)
         self._values = [json_writer(column, decoders) for column in table.columns]
         self._key = {
             index: old_key_writer(table, table.columns[index], decoders) if has_old_keys else self._values[index]

@@ -272,7 +272,10 @@ class RecordSink(Sink):
         if self._source.server.is_mariadb and is_hash_column(columns[-1], None):
             hidden |= {column for column in columns if is_hash_column(column, self.schema(name))}
         labels = [None if column in hidden else names.get(column.lower(), column) for column in columns]
-        return RecordEncoder(table, labels, self._server, self._source.decoder, has_old_keys=self._has_old_keys)
+        tells_units = self._settings.topics is not None and not self._settings.topics.schemas
+        return RecordEncoder(
+            table, labels, self._server, self._source.decoder, has_old_keys=self._has_old_keys, tells_units=tells_units
+        )
 
     def _encode(self, records: list[Record], name: TableName, encoder: RecordEncoder | None) -> list[Record]:
         """For a sink whose records have another format than plain JSON. Without ``encoder`` they have no rows."""

@@ -139,7 +139,7 @@ class TopicPositions:
         self._write(self._metadata_key + json.dumps(name).encode(), json.dumps(types).encode())
 
     def _write(self, key: bytes, value: bytes | None) -> None:
-        # Only this partition is read. Somebody else may have created the topic with more.
+        # `read` takes only partition 0, so the key must not choose another one if the topic was created with several.
         self._producer.produce(self.topic, [(key, value, None)], 0)
 
     # Rows of prepared transactions

@@ -25,6 +25,8 @@ def take(request: dict) -> None:
         (last,) = index.execute("SELECT max(last) FROM requests").fetchone()
         if last is not None and request["number"] <= last:
             return
+        for notice in request.get("notices", ()):
+            print(f"the index may differ from {notice['table']}: {notice['cause']}", file=sys.stderr)
         for change in request["changes"]:
             if change["op"] == "t":  # All rows of the table are gone.
                 places = "SELECT id FROM places WHERE instr(place, ?) = 1"

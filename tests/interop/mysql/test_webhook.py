@@ -36,7 +36,7 @@ class Receiver:
         self.faults: list[int | None] = []
         self.refuses = ""
         self.url = ""
-        self.keys: set[str] = set()
+        self.notices: list[tuple[str, str]] = []
 
     def take(self, body: dict[str, Any]) -> int | None:
         fault = self.faults.pop(0) if self.faults else 200
@@ -50,8 +50,12 @@ class Receiver:
             self.repeated += 1
             return fault
         self.last = body["number"]
+        self.notices += [(notice["table"], notice["cause"]) for notice in body.get("notices", ())]
         for change in changes:
             table = self.rows.setdefault(change["table"], {})
+            if change["op"] == "t":
+                table.clear()
+                continue
             key = change["key"]["id"]
             if change["op"] == "d":
                 del table[key]
@@ -153,5 +157,23 @@ def test_each_change_comes_once(source: Database) -> None:
         with task.skipping():
             until(lambda: 300 in receiver.rows["shop.t"], task)
         assert set(rows("t")) - set(receiver.rows["shop.t"]) == {201}
-        assert all(len(operations) <= 30 for _, operations in receiver.requests)
+        assert [(table, "task skip" in cause) for table, cause in receiver.notices] == [("shop.t", True)]
+        # A notice waits for the next change, also over a restart. Meanwhile, the task leaves out a table.
+        settings, receiver.notices = task.settings, []
+        task.settings = replace(settings, selection=replace(settings.selection, exclude=("shop.u",)))
+        source.run("TRUNCATE shop.t", "DELETE FROM shop.u WHERE id > 5")
+        with task:
+            until(lambda: "TRUNCATE" in task.notes.stored, task)
+        assert all(0 < len(operations) <= 30 for _, operations in receiver.requests)
+        task.settings = replace(settings, truncates=True)
+        with task:
+            until(lambda: receiver.rows["shop.u"] == rows("u"), task)
+            assert [table for table, cause in receiver.notices if "TRUNCATE" in cause] == ["shop.t"]
+            source.run(
+                "CREATE TABLE shop.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES u (id) ON DELETE CASCADE)",
+                "DELETE FROM shop.u WHERE id = 1",
+            )
+            until(lambda: "shop.child" in dict(receiver.notices), task)
+            source.run("DROP DATABASE shop")
+            until(lambda: "shop.*" in dict(receiver.notices), task)
     assert any("no connection to http" in finding.problem for finding in check_task(task.settings))

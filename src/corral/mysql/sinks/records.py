@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.positions import Position
     from corral.mysql.binlog.tables import Table
     from corral.mysql.schema.changes import Statement
+    from corral.mysql.schema.selection import Selection
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.sinks.base import SinkContext
     from corral.mysql.sinks.change_records import Record
@@ -48,7 +49,7 @@ class SentTypes(NamedTuple):
 
 
 class RecordSink(Sink):
-    """Turns rows into records. A subclass adds :meth:`write`, ``open``, ``close`` and the commits of :class:`Sink`."""
+    """Turns rows into records. A subclass adds what is abstract here and in :class:`Sink`."""
 
     def __init__(self, context: SinkContext) -> None:
         super().__init__(context)
@@ -76,11 +77,13 @@ class RecordSink(Sink):
         """Whether a table may ever have had a record."""
         return True
 
-    def note_dropped_database(self, database: str, cause: str) -> None:
-        """Tell consumers, if the sink can, that the rows of all tables of a source database are gone."""
+    @abstractmethod
+    def list_targets(self, database: str) -> list[TableName]:
+        """The tables that may have had records, of a database's name after ``rename``."""
 
+    @abstractmethod
     def note_unlogged(self, table: TableName, cause: str, column: str = "", *, unless_empty: bool = False) -> None:
-        """Tell consumers, if the sink can, that rows of a table, or one column, may have changed without records.
+        """Tell consumers that rows of a table, or one column, may have changed without records.
 
         With ``unless_empty`` only if the table has had records: a dump begins with DROP TABLE IF EXISTS.
         """
@@ -88,14 +91,29 @@ class RecordSink(Sink):
     def start(self, position: Position, *, is_new: bool) -> None:
         for name in [name for name in self._snapshot.pending if not self._selection.has(name)]:
             self._snapshot.update(name, None)
-        if self._settings.first_copy and self.checkpoint.patterns is not None:
-            include, exclude = map(tuple, self.checkpoint.patterns)
-            before = replace(self._selection, include=include, exclude=exclude)
-            for name in self._source.tables(self._selection) if before != self._selection else ():
-                if not before.has(name):
-                    if name in self._sent_types:
-                        self.note_gap(name, f"the task has left out {name} for a time", position)
-                    self.restart_snapshot(name)
+        before = self._last_selection()
+        for name in self._source.tables(self._selection) if before != self._selection else ():
+            if before.has(name):
+                continue
+            cause = f"the task has left out {name} for a time"
+            if self._settings.first_copy:
+                if self._was_copied(name):
+                    self.note_gap(name, cause, position)
+                self.restart_snapshot(name)
+            elif self._was_copied(name):
+                log.warning("%s", cause)
+                self.note_unlogged(self._selection.target(name), cause)
+
+    def _last_selection(self) -> Selection:
+        """With ``include`` and ``exclude`` of the previous run."""
+        if self.checkpoint.patterns is None:
+            return self._selection
+        include, exclude = map(tuple, self.checkpoint.patterns)
+        return replace(self._selection, include=include, exclude=exclude)
+
+    def _was_copied(self, name: TableName) -> bool:
+        """Whether a run before the previous one may have sent rows of a table."""
+        return name in self._sent_types
 
     def wants_rows(self, name: TableName) -> bool:
         return not self._snapshot.covers(name)
@@ -140,7 +158,7 @@ class RecordSink(Sink):
         if (statement.action is Action.DROP_DATABASE or statement.replaces) and selection.has_database(database):
             # The binlog does not name the tables, so there are no truncate records.
             log.warning("rows have changed without records: %s", statement.text)
-            self.note_dropped_database(database, f"the database {database} was dropped")
+            self._note_dropped_database(database)
         moves = statement.moves
         renewed = list(statement.tables if self._snapshot.pending.keys() & statement.tables else moves.values())
         removed = dict.fromkeys((*statement.losing_rows, *moves), "TRUNCATE, RENAME or other DDL has removed rows of")
@@ -162,6 +180,14 @@ class RecordSink(Sink):
                 renewed.append(name)
         for name in filter(selection.has, renewed):
             self.restart_snapshot(name)
+
+    def _note_dropped_database(self, database: str) -> None:
+        selection = self._selection
+        names = self.list_targets(selection.target_database(database))
+        renamed = [key.split(".") for key in selection.renamed if key.count(".") == 1]
+        names += [selection.target(TableName(schema, table)) for schema, table in renamed if schema == database]
+        for name in names:
+            self.note_unlogged(name, f"the database {database} was dropped", unless_empty=True)
 
     def _follow_alter(self, name: TableName, statement: Statement, event: Query) -> bool:
         """Tell of changed values, or send them again. Returns True if all rows must be discarded instead."""

@@ -141,8 +141,8 @@ class TopicSink(RecordSink):
                 self.note_skipped(name)
         elif not self._settings.first_copy or any(self.has_records(self._selection.target(name)) for name in tables):
             raise ReplicationError(
-                f"the topic {self._positions.topic} has lost the position of the task: `task rewind` to a position"
-                " whose changes the topics have, or begin anew with another prefix"
+                f"the topic {self._positions.topic} has lost the position of the task: `task rewind` to the last"
+                " transaction that is in the topics or to an earlier one, or create the task again with another prefix"
             )
 
     def _take_over(self) -> None:
@@ -240,17 +240,12 @@ class TopicSink(RecordSink):
                 KafkaClient(self._properties, CLIENT_ID), lambda client: has_any_record(client, topic)
             )
 
-    def note_dropped_database(self, database: str, cause: str) -> None:
+    def list_targets(self, database: str) -> list[TableName]:
         with self._explained():
             self._producer.flush()
             topics = run_blocking(KafkaClient(self._properties, CLIENT_ID), describe_cluster).topics
-        selection = self._selection
-        start = topic_name(self._prefix, TableName(selection.target_database(database), ""))
-        names = [table_of_topic(self._prefix, topic) for topic in topics if topic.startswith(start)]
-        renamed = [key.split(".") for key in selection.renamed if key.count(".") == 1]
-        names += [selection.target(TableName(schema, table)) for schema, table in renamed if schema == database]
-        for name in filter(None, names):
-            self.note_unlogged(name, cause, unless_empty=True)
+        start = topic_name(self._prefix, TableName(database, ""))
+        return [name for topic in topics if topic.startswith(start) and (name := table_of_topic(self._prefix, topic))]
 
     def note_unlogged(self, table: TableName, cause: str, column: str = "", *, unless_empty: bool = False) -> None:
         """The notice has a topic of its own, because consumers of the table's topic expect only Debezium's records."""

@@ -3,6 +3,8 @@
 The program cannot store them together with the checkpoint. So a request comes twice if its response was lost, or if the
 replicator ended before it had noted the response. It then has the same number and the same changes: before each
 request, the sink stores its number and the transaction that it ends with.
+
+Notices are stored with the checkpoint until the program has taken them.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 from corral.mysql.binlog.positions import Position
 from corral.mysql.errors import ConflictError, ReplicationError, check_version
 from corral.mysql.findings import Finding
+from corral.mysql.schema.selection import TableName
 from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.sinks.records import RecordSink, tables_from_json, tables_to_json
 from corral.mysql.sinks.webhook import WebhookClient
@@ -23,7 +26,6 @@ from corral.system.settings.redaction import redact_url
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from corral.mysql.schema.selection import TableName
     from corral.mysql.settings import TaskSettings
     from corral.mysql.sinks.base import SinkContext
     from corral.mysql.sinks.change_records import Record
@@ -61,6 +63,7 @@ class WebhookSink(RecordSink):
         """What was written and not sent, and its size without what depends on the server and the time: changes that are
         repeated must come in the same requests."""
         self._size = 0
+        self._has_new_notices = False
 
     @staticmethod
     def check(settings: TaskSettings, tables: list[TableName]) -> Iterator[Finding]:  # noqa: ARG004
@@ -71,7 +74,7 @@ class WebhookSink(RecordSink):
             problem = f"no connection to {redact_url(settings.webhook.url, secret_path=True)}: {error}"
             yield Finding(True, problem, "correct url, or start the program there", may_pass=True)
         if not settings.truncates:
-            problem = "only the log of the replicator tells when DDL removes or converts rows, as TRUNCATE does"
+            problem = "only a notice with the next change tells when DDL removes or converts rows, as TRUNCATE does"
             yield Finding(False, problem, "set truncates = true if the program keeps a copy of the rows")
 
     def open(self) -> None:
@@ -86,10 +89,38 @@ class WebhookSink(RecordSink):
         self._first: int = stored.get("first", self._sent + 1)
         """The number of the first request after the position that is noted."""
         self._next = self._first
+        self._notices = dict.fromkeys(map(tuple, stored.get("notices", ())))
+        """The table, the column and the cause of each, in their order."""
+        self._left_out = {TableName(*name) for name in stored.get("left_out", ())}
+        """The tables that the task has copied, and that its settings have then left out."""
+
+    def start(self, position: Position, *, is_new: bool) -> None:
+        super().start(position, is_new=is_new)
+        before = self._last_selection()
+        if before != self._selection:
+            self._left_out.update(name for name in self._source.tables(before) if not self._selection.has(name))
+
+    def _was_copied(self, name: TableName) -> bool:
+        return name in self._left_out
+
+    def list_targets(self, database: str) -> list[TableName]:
+        return [TableName(database, "*")]
+
+    def note_unlogged(self, table: TableName, cause: str, column: str = "", *, unless_empty: bool = False) -> None:
+        notice = str(table), column, cause
+        if notice not in self._notices:
+            self._notices[notice], self._has_new_notices = None, True
+
+    def note_gap(self, name: TableName, cause: str, position: Position) -> None:
+        if self.is_recovering:
+            # A truncate record would go into the request that is repeated, which the program may pass over.
+            self.note_unlogged(self._selection.target(name), cause)
+        else:
+            super().note_gap(name, cause, position)
 
     @property
     def has_changes(self) -> bool:
-        return bool(self._changes)
+        return bool(self._changes) or self._has_new_notices
 
     @property
     def is_full(self) -> bool:
@@ -114,10 +145,14 @@ class WebhookSink(RecordSink):
         self._reached = _End(checkpoint, gtid, len(self._changes))
 
     def commit(self) -> None:
-        has_changes = self.has_changes
+        has_changes, self._has_new_notices = bool(self._changes), False
         if has_changes:
             self._send(len(self._changes), self._reached.gtid)
         self._pass(now=not has_changes)
+        # Programs from before `truncates` existed have never had a request without changes.
+        if self._notices and self._settings.truncates:
+            self._send(0, None)
+            self._pass(now=True)
 
     def _pass(self, *, now: bool = False) -> None:
         """Everything up to the end that was reached has been taken."""
@@ -143,23 +178,34 @@ class WebhookSink(RecordSink):
         Rows of the snapshot may be others when they are read again, so they never get the same number.
         """
         number = self._next if gtid is not None else self._sent + 1
+        is_repeated = number <= self._sent
         self.ends_with = gtid
         self._sent = max(self._sent, number)
         self._note(now=True)
         changes, self._changes = self._changes[:count], self._changes[count:]
         self._size = sum(size for _, size in self._changes)
-        start = json.dumps({"task": self._task, "number": number}, ensure_ascii=False)[:-1].encode()
+        head: dict[str, object] = {"task": self._task, "number": number}
+        if self._notices:
+            head["notices"] = [
+                {"table": table, "column": column or None, "cause": cause} for table, column, cause in self._notices
+            ]
+        start = json.dumps(head, ensure_ascii=False)[:-1].encode()
         try:
             self._client.post(
                 start + b',"changes":[' + b",".join(change for change, _ in changes) + b"]}", f"{self._task}-{number}"
             )
-        except ConflictError:
+        except ConflictError as error:
+            if not count:
+                raise ReplicationError(f"{error}. It must take a request that has only notices") from error
             if number == self._first:
                 # None of these changes was taken, so they may come in other requests.
                 self.ends_with = None
                 self._note(now=True)
             raise
         self._next = number + 1
+        if not is_repeated:
+            # The program passes over a number that it has had, also if the notices are new.
+            self._notices.clear()
 
     def _note(self, *, now: bool) -> None:
         """Tell the next runner how to continue."""
@@ -177,6 +223,8 @@ class WebhookSink(RecordSink):
             "first": self._first if self.ends_with is not None else self._sent + 1,
             "sent": self._sent,
             "ends_with": self.ends_with,
+            "notices": list(self._notices),
+            "left_out": sorted(self._left_out),
         }
         self._notes.write(json.dumps(content, ensure_ascii=False), now=now)
 

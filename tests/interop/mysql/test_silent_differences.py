@@ -497,7 +497,7 @@ class FromTopic(Task):
         self._producer = Producer({"bootstrap.servers": broker.address, "log_level": 0})
         broker.create_topic(self.topic)
         target.run(f"CREATE DATABASE {name}", f"CREATE TABLE {name}.t (id INT PRIMARY KEY, {columns})")
-        source = {"brokers": broker.address, "prefix": "p"}
+        source = {"brokers": broker.address, "prefix": "p", "time_precision_mode": "adaptive_time_microseconds"}
         settings = read_task(name, {"source": source, "target": {}, "include": [name]})
         self.settings = replace(settings, target=self.settings.target)
 

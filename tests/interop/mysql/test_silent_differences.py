@@ -447,6 +447,28 @@ def test_a_uuid_is_no_text(mariadb):
         assert result.is_same == (theirs not in ("CHAR(36)", "TEXT"))
 
 
+def test_verify_compares_wider_types_by_value(mariadb, mysql):
+    columns = [
+        ("DATETIME", "DATETIME(6)", "'2020-01-20 10:00:00'", "'2020-01-20 10:00:00.1'"),
+        ("DATE", "DATETIME", "'2020-01-20'", "'2020-01-20 00:00:01'"),
+        ("TIME(1)", "TIME(6)", "'00:00:10.0'", "'00:00:01'"),
+        ("INT(5) ZEROFILL", "VARCHAR(30)", "42", "'42 '"),
+        ("DECIMAL(12, 10)", "VARCHAR(30)", "0.0000000010", "'1E-9'"),
+        ("DATETIME(3)", "VARCHAR(30)", "'2020-01-20 10:00:00.1'", "'2020-01-20'"),
+    ]
+    for side, server in enumerate((mariadb, mysql)):
+        types = ", ".join(f"c{index} {column[side]}" for index, column in enumerate(columns))
+        server.run("CREATE DATABASE wider", f"CREATE TABLE wider.t ({types}, PRIMARY KEY (c0))")
+    mariadb.run(f"INSERT INTO wider.t VALUES ({', '.join(column[2] for column in columns)})")
+    with Task(mariadb, mysql, "wider", include=("wider",)) as task:
+        task.catch_up()
+    mysql.run("CREATE TABLE wider.saved SELECT * FROM wider.t")
+    for change in ("c0 = c0", *(f"c{index} = {column[3]}" for index, column in enumerate(columns))):
+        mysql.run("USE wider", "DELETE FROM t", "INSERT INTO t SELECT * FROM saved", f"UPDATE t SET {change}")
+        (result,) = compare(task.settings, 0, lambda *_: None)
+        assert result.is_same == (change == "c0 = c0"), change
+
+
 def test_rows_without_a_key_can_differ_in_the_sign_of_zero(mysql):
     mysql.run("CREATE DATABASE signs", "CREATE TABLE signs.t (d DOUBLE, n INT)")
     mysql.run("INSERT INTO signs.t VALUES (0, 1), (-0e0, 1), (-0e0, 2), (0, 2)")

@@ -19,6 +19,7 @@ from corral.mysql.servers import quoted
 from corral.mysql.source.database import Source
 from corral.mysql.source.json_types import JsonTypes, can_list_types
 from corral.mysql.source.sorting import with_room_to_sort
+from corral.mysql.verify.wider_types import find_normalizers, normalized
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from corral.mysql.schema.selection import TableName
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.settings import TaskSettings
+    from corral.mysql.verify.wider_types import Normalizers
 
 _ROWS: Final = 5000
 """Rows that are compared at once by their checksum."""
@@ -122,6 +124,7 @@ class _Side:
         *,
         has_types: bool,
         has_signed_zero: bool,
+        normalizers: Normalizers,
     ) -> None:
         """One of the two tables.
 
@@ -134,7 +137,9 @@ class _Side:
             selection: at the source: which rows are copied.
             has_types: whether both sides keep SQL types inside JSON.
             has_signed_zero: whether both sides keep -0 in a FLOAT or a DOUBLE.
+            normalizers: for the columns that have a wider type at the target.
         """
+        self._normalizers = normalizers
         self._is_source = selection is not None
         self._exact = _EXACT if has_signed_zero else _WITHOUT_SIGNED_ZERO
         self._has_floats = has_signed_zero and any(each.kind in (Kind.FLOAT, Kind.DOUBLE) for each in schema.columns)
@@ -154,6 +159,8 @@ class _Side:
         """Rows with JSON by its value, because MariaDB keeps it as the text that was written."""
         where, types = self._where(condition), self._types
         rows = self.reader.read_where(where) if types is None else types.read_where(self.reader, where)
+        if self._normalizers:
+            rows = [normalized(row, self._normalizers) for row in rows]
         if self._converted:
             rows = list(map(self._in_utf8, rows))
         if self._documents:
@@ -279,7 +286,8 @@ class _Comparison:
         sums_have_types = has_types and all(map(can_list_types, self._servers))
         # MariaDB stores 0 for it.
         has_signed_zero = not any(each.server.is_mariadb for each in self._servers)
-        side = partial(_Side, has_types=has_types, has_signed_zero=has_signed_zero)
+        normalizers = find_normalizers(first, second)
+        side = partial(_Side, has_types=has_types, has_signed_zero=has_signed_zero, normalizers=normalizers)
         own, *self._sharing = (
             side(self._servers[0], replace(first, name=name), {}, *at_source, self._selection)
             for name in (result.name, *self._servers[0].sharing(self._selection, result.name))

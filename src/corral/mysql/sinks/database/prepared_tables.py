@@ -75,6 +75,10 @@ def check_prepared_table(source: Source, target: Any, selection: Selection, name
             yield Finding(True, problem, f"give it the type of the source, {_FULL}")
         elif metadata in (None, "NO_LOG") and _reading(column) != _reading(other):
             yield Finding(True, problem, f"give it the type of the source, {_FULL}")
+        elif column.kind is Kind.STRING and other.kind is Kind.JSON:
+            effects = "drops white space and repeated keys, and rounds long numbers"
+            problem = f"{name}.{column.name} is JSON at the target, which {effects}"
+            yield Finding(False, problem, "give it the type of the source if the text must stay the same")
 
 
 def _check_cascades(source: Source, target: Any, selection: Selection, name: TableName) -> Iterator[Finding]:

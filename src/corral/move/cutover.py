@@ -12,10 +12,11 @@ from corral.move.checkpoints.ranges import OffsetMap
 from corral.move.checkpoints.topic import copied_until_of, read_progress, read_state
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.fetching import find_other
+from corral.move.copy.loop_prevention import moves_from
 from corral.move.errors import MoveError
 from corral.move.group_offsets import commit, describe_unseen_groups, read_groups
 from corral.move.groups import NotCopiedError, resume
-from corral.move.inventory import read_ends, read_topics
+from corral.move.inventory import read_cluster, read_ends, read_topics
 from corral.move.losses import find_deleted, positions_of
 from corral.move.opposite import read_opposite
 from corral.move.state import describe_losses
@@ -96,15 +97,16 @@ class Cutover:
         left_ends = read_ends(self.leaving, [topics[topic] for topic in needed])
         forth = read_progress(self._target, self._name, settled=True)
         self._check_logs({partition: copied for partition, copied in forth.items() if partition.topic in needed})
+        moving = {partition: offset for partition, offset in group.offsets.items() if partition not in left}
         if not self._is_back:
-            moving = {partition: offset for partition, offset in group.offsets.items() if partition not in left}
-            self._check_losses(moving, left_ends, forth)
+            self._check_losses(self._name, moving, left_ends, forth, {})
         back = read_opposite(self._source, self._target)
         ends = read_ends(self.entering, read_topics(self.entering, read).values(), committed=False)
         if self._is_back:
             forth, back = back, forth
             if not force:
                 self._check_left_behind(group, left_ends, forth, back)
+                self._check_losses_back(moving, left_ends, forth, back)
         if not (self._is_back and force):
             self._check_state(
                 name, {each: span for each, span in left_ends.items() if each.topic in internal}, forth, back
@@ -134,19 +136,47 @@ class Cutover:
 
     def _check_losses(
         self,
+        move: str,
         offsets: Mapping[TopicPartition, int],
         ends: Mapping[TopicPartition, tuple[int, int]],
-        maps: Mapping[TopicPartition, OffsetMap],
+        forth: Mapping[TopicPartition, OffsetMap],
+        back: Mapping[TopicPartition, OffsetMap],
     ) -> None:
-        """Raise NotYetError if a group has not read records that are lost. At the target it would see no gap."""
-        state = with_client(self._target, read_state).entries
-        found = find_deleted(self._source, positions_of(state, self._name, copied_until_of(maps)), ends)
+        """Raise NotYetError if a group has not read records that a move has lost. It would see no gap after cutover."""
+        state = with_client(self.entering, read_state).entries
+        found = find_deleted(self.leaving, positions_of(state, move, copied_until_of(forth)), ends)
 
         def is_unread(loss: Loss) -> bool:
-            return loss.partition in offsets and offsets[loss.partition] < loss.offsets.stop
+            if loss.partition not in offsets or offsets[loss.partition] >= loss.offsets.stop:
+                return False
+            unread = range(max(loss.offsets.start, offsets[loss.partition]), loss.offsets.stop)
+            # The entered cluster has the originals of deleted copies.
+            copies = back[loss.partition].target_spans() if loss.partition in back else []
+            return not any(start <= unread.start and unread.stop <= stop for start, stop in copies)
 
-        if errors := describe_losses(state, self._name, {topic for topic, _ in offsets}, found, is_unread):
+        if errors := describe_losses(state, move, {topic for topic, _ in offsets}, found, is_unread):
             raise NotYetError("; ".join(errors))
+
+    def _check_losses_back(
+        self,
+        offsets: Mapping[TopicPartition, int],
+        ends: Mapping[TopicPartition, tuple[int, int]],
+        forth: Mapping[TopicPartition, OffsetMap],
+        back: Mapping[TopicPartition, OffsetMap],
+    ) -> None:
+        """As :meth:`_check_losses`, for the moves that copy to the old cluster, whatever their names."""
+        copied = {partition: offset for partition, offset in offsets.items() if partition in forth}
+        if not copied:
+            return
+        leaving_id = read_cluster(self.leaving).cluster_id
+        for move in sorted(with_client(self.entering, lambda client: moves_from(client, leaving_id))):
+            try:
+                self._check_losses(move, copied, ends, read_progress(self.entering, move, settled=True), back)
+            except NotYetError as error:
+                raise NotYetError(
+                    f"in the move from {self.leaving.bootstrap_servers} to {self.entering.bootstrap_servers}: {error};"
+                    " or return without them with --force"
+                ) from None
 
     def _step(
         self,

@@ -80,6 +80,12 @@ def describe_absent(endpoint: ClientProperties, patterns: Iterable[str], topics:
     ]
 
 
+def find_hidden(endpoint: ClientProperties, names: Collection[str]) -> set[str]:
+    """The names that this user may not describe, whether such topics exist or not. Raises ClientError."""
+    topics = with_client(endpoint, lambda client: client.metadata(names)).topics if names else ()
+    return {topic.name or "" for topic in topics if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED}
+
+
 def describe_unseen(endpoint: ClientProperties, patterns: Iterable[str]) -> list[str]:
     """A message for each pattern that may match topics which the brokers hide from this user. Raises ClientError.
 
@@ -87,8 +93,7 @@ def describe_unseen(endpoint: ClientProperties, patterns: Iterable[str]) -> list
     """
     probes = {pattern: pattern.replace("*", PROBE) for pattern in sorted(patterns) if "*" in pattern}
     probes = {pattern: name for pattern, name in probes.items() if not is_glob(name)}
-    topics = with_client(endpoint, lambda client: client.metadata(probes.values())).topics if probes else ()
-    refused = {topic.name for topic in topics if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED}
+    refused = find_hidden(endpoint, probes.values())
     return [
         f"{endpoint.bootstrap_servers} may have more topics than it shows for {pattern}: this user lacks the ACL"
         " Describe for some such names"

@@ -9,8 +9,18 @@ from typing import TYPE_CHECKING
 
 from corral.kafka.admin.identity import fetch_identities
 from corral.move.client import with_client
-from corral.move.inventory import read_ends, read_topics
-from corral.move.state import LOST_TOPIC, Binding, Loss, binding_of, open_topics, sources_of, starts_in
+from corral.move.inventory import read_cluster, read_ends, read_topics
+from corral.move.state import (
+    LOST_TOPIC,
+    Binding,
+    Loss,
+    awaited_topics,
+    binding_of,
+    choose_starts,
+    open_topics,
+    sources_of,
+    starts_in,
+)
 from corral.move.streams import without_purged
 
 if TYPE_CHECKING:
@@ -77,14 +87,20 @@ def find_losses(
     ``read_checkpoints`` tells until where each partition is copied. It is called after the source was asked, so that
     what a run copies and the source deletes meanwhile is no loss.
     """
-    topics = read_topics(source, names := open_topics(state, move, patterns))
+    cluster = read_cluster(source)
+    source_id = cluster.cluster_id or None
+    names = open_topics(state, move, patterns)
+    young = awaited_topics(state, move, patterns, cluster.topics, source_id)
+    topics = read_topics(source, names | young)
     found = find_gone(source, target, state, move, names, topics)
     gone = {topic for topic, is_gone in found.items() if is_gone}
-    ends = read_ends(source, [topics[topic] for topic in found.keys() - gone])
+    ends = read_ends(source, [topics[topic] for topic in (found.keys() - gone) | (young & topics.keys())])
     starts = starts_in(state, move)
     if not gone and all(first <= starts.get(partition, 0) for partition, (first, _) in ends.items()):
         return []
-    positions = positions_of(state, move, read_checkpoints())
+    chosen = choose_starts(state, move, {each: first for each, (first, _) in ends.items()}, source_id)
+    # No run has seen the topics and partitions that are younger than its last look.
+    positions = {each: 0 for each, start in chosen.items() if not start} | positions_of(state, move, read_checkpoints())
     return [*find_deleted(source, positions, ends), *lost_with(gone, positions, {})]
 
 

@@ -155,6 +155,22 @@ def starts_in(state: Entries, move: str) -> dict[TopicPartition, int]:
     }
 
 
+def young_topics(state: Entries, move: str, topics: Iterable[str], source_id: str | None) -> set[str]:
+    """Those of the source's topics that a move has not come across, although an earlier look would have found them."""
+    given = [pattern for (pattern,), cluster in state_of(state, PATTERN, move).items() if cluster == (source_id or "")]
+    # Older versions have begun topics without storing their starts.
+    seen = _begun_topics(state, move) | {topic for (topic,) in state_of(state, STARTS, move)}
+    return set(_matching(topics, given)) - seen
+
+
+def awaited_topics(
+    state: Entries, move: str, patterns: Collection[str], topics: Iterable[str], source_id: str | None
+) -> set[str]:
+    """The :func:`young_topics` that match, unless another move takes care of them."""
+    taken = {key[2] for key in state if key[0] == SETTINGS}
+    return young_topics(state, move, _matching(topics, patterns), source_id) - taken
+
+
 def choose_starts(
     state: Entries, move: str, firsts: Mapping[TopicPartition, int], source_id: str | None
 ) -> dict[TopicPartition, int]:
@@ -163,10 +179,7 @@ def choose_starts(
     A partition that an earlier look would have found is younger than the move, so all of its offsets count.
     """
     stored = starts_in(state, move)
-    given = [pattern for (pattern,), cluster in state_of(state, PATTERN, move).items() if cluster == (source_id or "")]
-    # Older versions have begun topics without storing their starts.
-    new = {topic for topic, _ in firsts} - _begun_topics(state, move)
-    watched = {topic for topic, _ in stored} | set(_matching(new, given))
+    watched = {topic for topic, _ in stored} | young_topics(state, move, {topic for topic, _ in firsts}, source_id)
     return {each: stored.get(each, 0 if each.topic in watched else first) for each, first in firsts.items()}
 
 

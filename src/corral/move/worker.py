@@ -39,7 +39,15 @@ from corral.move.copy.time_rules import TimeRules
 from corral.move.copy.writing import TakenOverError
 from corral.move.errors import MoveError
 from corral.move.following import Following
-from corral.move.inventory import OPEN_WAIT_S, describe_absent, describe_open, read_cluster, read_settled_ends
+from corral.move.inventory import (
+    OPEN_WAIT_S,
+    describe_absent,
+    describe_open,
+    find_hidden,
+    is_glob,
+    read_cluster,
+    read_settled_ends,
+)
 from corral.move.losses import find_gone, lost_with, positions_of
 from corral.move.opposite import fetch_copied_ends
 from corral.move.plan import make_plan, prepare_target
@@ -340,6 +348,8 @@ class Worker:
             if plan.obstacles:
                 raise MoveError("; ".join(plan.obstacles.values()))
             if not plan.topics and self._once:
+                # Only a recorded loss can be accepted.
+                await self._record_deleted(target, state, ())
                 raise MoveError(f"no topic of {self._source.bootstrap_servers} matches")
         conflicts = await find_conflicts(source, target, self._name, plan.topics, maps)
         for topic in conflicts.keys() - self._conflicts.keys():
@@ -355,7 +365,7 @@ class Worker:
         try:
             starts = await self._record_starts(target, state, plan, copied_until_of(maps))
             if is_first:
-                await write_patterns(target, self._name, self._patterns, self._source_id)
+                await self._record_patterns(target, plan)
             await self._record_fates(target, state, plan, others)
             await self._update_target(source, target, plan)
         except BaseException:
@@ -384,6 +394,11 @@ class Worker:
         changed = {topic for (topic, _), _ in starts.items() - starts_in(state, self._name).items()}
         await write_starts(target, self._name, {each: start for each, start in starts.items() if each.topic in changed})
         return starts
+
+    async def _record_patterns(self, target: MoveClient, plan: Plan) -> None:
+        absent = [name for name in self._patterns if not is_glob(name) and name not in plan.topics]
+        hidden = await asyncio.to_thread(find_hidden, self._source, absent)
+        await write_patterns(target, self._name, self._patterns, self._source_id, hidden)
 
     async def _record_fates(self, target: MoveClient, state: Entries, plan: Plan, promoted: Collection[str]) -> None:
         """A topic may only seem deleted, as while a broker starts. If the same one is back, nothing is lost."""

@@ -332,11 +332,42 @@ def test_offsets_that_are_deleted_while_no_run_copies_are_named(brokers):
     source.create_topic("paused-new")
     write(source, "paused-new", range(5))
     delete_records(source, ("paused-new", 0), 3)
-    assert "Error: paused-new-0: the source deleted offsets 0 to 2" in move(
-        brokers, "paused", "run", "--once", status=1
-    )
+    for arguments in (["verify"], ["run", "--once"]):
+        assert "Error: paused-new-0: the source deleted offsets 0 to 2" in move(brokers, "paused", *arguments, status=1)
     create_group(source, "classic", "paused", ("paused", 0), 15)
     move(brokers, "paused", "cutover", "paused")
+
+
+def test_a_group_does_not_return_past_records_that_the_move_back_has_lost(brokers):
+    source, target = brokers
+    source.create_topic("returning")
+    move(brokers, "returning", "run", "--once")
+    move((target, source), "returning", "run", "--once")
+    write(source, "returning", range(5))
+    move(brokers, "returning", "run", "--once")
+    create_group(target, "classic", "returning", ("returning", 0), 0)
+    back = "cutover", "returning", "--back", "--dry-run"
+    # The old cluster still has the originals of these.
+    delete_records(target, ("returning", 0), 3)
+    assert "from 0 to 0" in move(brokers, "returning", *back)
+    write(target, "returning", range(5, 10))
+    delete_records(target, ("returning", 0), 9)
+    assert "the source deleted offsets 0 to 8" in move(brokers, "returning", *back, status=1)
+    move(brokers, "returning", *back, "--force")
+
+
+def test_a_named_topic_that_was_hidden_begins_where_a_run_first_sees_it(brokers, monkeypatch):
+    source, target = brokers
+    source.create_topic("granted")
+    ends = "--from", source.address, "--to", target.address, "--name", "granted"
+    arguments = "move", "run", "--once", *ends, "--topic", "granted", "--topic", "granted-later"
+    with monkeypatch.context() as patch:
+        patch.setattr("corral.move.worker.find_hidden", lambda _, names: set(names))
+        command(*arguments, status=1)
+    source.create_topic("granted-later")
+    write(source, "granted-later", range(5))
+    delete_records(source, ("granted-later", 0), 3)
+    command(*arguments)
 
 
 @pytest.mark.parametrize(("name", "options"), [("early-plain", []), ("early-kept", ["--keep-offsets"])])
@@ -368,8 +399,11 @@ def test_a_topic_that_is_deleted_while_no_run_copies_is_named(brokers, monkeypat
         assert loss in move(brokers, "gone", "run", "--once", status=1)
     move(brokers, "gone", "run", "--once")
     delete_topic(source, "gone")
-    for arguments in (["verify"], ["run", "--once", "--accept-losses"]):
-        assert loss in move(brokers, "gone", *arguments, status=1)
+    assert loss in move(brokers, "gone", "verify", status=1)
+    # A run records the loss even if it has no other topic, so that the next one can accept it.
+    ends = "--from", source.address, "--to", brokers[1].address, "--name", "gone"
+    assert "no topic of" in command("move", "run", "--once", "--accept-losses", *ends, "--topic", "gone", status=1)
+    assert loss in move(brokers, "gone", "verify", status=1)
     move(brokers, "gone", "run", "--once", "--accept-losses")
     assert "from offset 5 on are lost (accepted)" in move(brokers, "gone", "verify")
     delete_topic(source, "gone-not")

@@ -9,7 +9,7 @@ from corral.move.checkpoints.topic import write_state
 from corral.move.state import ACCEPTED, COMPACTED, ENDED, PATTERN, STARTS, WORKER
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Container, Iterable, Mapping
 
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.client import MoveClient
@@ -24,9 +24,14 @@ async def write_report(target: MoveClient, move: str, worker: str, report: Repor
     await write_state(target, {(WORKER, move, worker): value})
 
 
-async def write_patterns(target: MoveClient, move: str, patterns: Iterable[str], source_id: str | None) -> None:
-    """Store which topics of a cluster a run was given, after the starts of those that it has found."""
-    await write_state(target, {(PATTERN, move, pattern): source_id or "" for pattern in patterns})
+async def write_patterns(
+    target: MoveClient, move: str, patterns: Iterable[str], source_id: str | None, hidden: Container[str]
+) -> None:
+    """Store which topics of a cluster a run was given, after the starts of those that it has found.
+
+    The ``hidden`` names get no cluster: such a topic may be there already, so it is not young when it shows up.
+    """
+    await write_state(target, {(PATTERN, move, each): True if each in hidden else source_id or "" for each in patterns})
 
 
 async def write_starts(target: MoveClient, move: str, starts: Mapping[TopicPartition, int]) -> None:

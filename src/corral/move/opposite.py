@@ -5,14 +5,19 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from corral.move.checkpoints.bindings import find_conflicts
-from corral.move.checkpoints.topic import SLOTS, fetch_progress
+from corral.move.checkpoints.topic import SLOTS, fetch_progress, read_state
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.loop_prevention import moves_from
+from corral.move.state import topics_given_at
+from corral.move.topic_settings import COPIED_BY
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from corral.kafka.client.properties import ClientProperties
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.checkpoints.ranges import OffsetMap
+    from corral.move.inventory import Topic
 
 
 async def _fetch_opposite(
@@ -34,6 +39,21 @@ async def fetch_copied_ends(source: MoveClient, target: MoveClient) -> dict[Topi
     """
     maps = await _fetch_opposite(source, target, keeping_offsets=True)
     return {partition: known.target_end for partition, known in maps.items()}
+
+
+async def find_unpromoted(source: MoveClient, target: MoveClient, topics: Iterable[Topic]) -> set[str]:
+    """The topics of the source that can only get copies from the target, with their offsets.
+
+    Such copies name no producer, so only their final end tells them from other records. Raises ClientError, MoveError.
+    """
+    copies = [topic.name for topic in topics if topic.all_settings.get(COPIED_BY)]
+    if not copies:
+        return set()
+    state, _ = await read_state(source)
+    found: set[str] = set()
+    for name, given in topics_given_at(state, copies, (await target.metadata()).cluster_id).items():
+        found |= {*given} - (await find_conflicts(target, source, name, given, {})).keys()
+    return found
 
 
 def read_opposite(source: ClientProperties, target: ClientProperties) -> dict[TopicPartition, OffsetMap]:

@@ -126,6 +126,13 @@ def sources_of(state: Entries, move: str) -> set[str | None]:
     return {value["from"] for key, value in state.items() if key[0] == PRODUCER and value["move"] == move}
 
 
+def topics_given_at(state: Entries, topics: Collection[str], source_id: str | None) -> dict[str, list[str]]:
+    """Those of the topics that each move from one cluster was given, even if it has not copied anything yet."""
+    moves = {key[1] for key, value in state.items() if key[0] == PATTERN and value == (source_id or "")}
+    moves |= {value["move"] for key, value in state.items() if key[0] == PRODUCER and value["from"] == source_id}
+    return {move: _matching(topics, patterns_in(state, move)) for move in sorted(moves)}
+
+
 def _begun_topics(state: Entries, move: str) -> set[str]:
     return {topic for (topic,) in state_of(state, SETTINGS, move)}
 

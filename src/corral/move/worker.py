@@ -49,7 +49,7 @@ from corral.move.inventory import (
     read_settled_ends,
 )
 from corral.move.losses import find_gone, lost_with, positions_of
-from corral.move.opposite import fetch_copied_ends
+from corral.move.opposite import fetch_copied_ends, find_unpromoted
 from corral.move.plan import make_plan, prepare_target
 from corral.move.sharing import Alone, Shared, worker_name
 from corral.move.state import (
@@ -149,6 +149,8 @@ class Worker:
         self._is_complete = False
         self._copied_ends: dict[TopicPartition, int] = {}
         """Records of the source that begin here are not copies from the target."""
+        self._ended_copies: set[str] = set()
+        """The topics for which those offsets are final."""
         self._source_id: str | None = None
         self._seen_ends: dict[TopicPartition, int] = {}
         """Where the source's partitions ended at the last look."""
@@ -200,7 +202,6 @@ class Worker:
             await asyncio.to_thread(create_progress_topic, self._target)
             await target.retry(lambda: record_format(target))
             await target.retry(lambda: self._review_losses(target))
-            self._copied_ends = await fetch_copied_ends(source, target)
             loop_prevention = LoopPrevention(source, target, target_id)
             context = CopyContext(
                 *(self._name, self._source, self._target, source_id, loop_prevention, self._pace),
@@ -363,6 +364,7 @@ class Worker:
         # They were promoted: the target's own producers write to them now.
         plan.block(dict.fromkeys(others, "it is not a copy any more"))
         try:
+            await self._leave_out_copies(source, target, plan)
             starts = await self._record_starts(target, state, plan, copied_until_of(maps))
             if is_first:
                 await self._record_patterns(target, plan)
@@ -379,6 +381,15 @@ class Worker:
             self._unread = [f"{describe_open(*each)}: run it again when that has ended" for each in hidden.items()]
             self._unread += describe_absent(self._source, self._patterns, plan.topics)
         self._assign_slots(starts, plan.obstacles)
+
+    async def _leave_out_copies(self, source: MoveClient, target: MoveClient, plan: Plan) -> None:
+        """What the opposite move copies with its offsets must not return, also if it begins after this run."""
+        unpromoted = await find_unpromoted(source, target, plan.topics.values())
+        plan.block(dict.fromkeys(unpromoted, "it has only copies from the target"))
+        others = plan.topics.keys() - unpromoted
+        if others - self._ended_copies:
+            self._copied_ends |= await fetch_copied_ends(source, target)
+        self._ended_copies = others
 
     async def _record_starts(
         self, target: MoveClient, state: Entries, plan: Plan, checkpoints: Mapping[TopicPartition, int]

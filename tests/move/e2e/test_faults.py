@@ -23,7 +23,7 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.records.batch import Record, build_batch
 from corral.move import client, group_offsets, status
 from corral.move import plan as move_plan
-from corral.move.checkpoints.topic import slot_of, write_state
+from corral.move.checkpoints.topic import create_progress_topic, slot_of, write_state
 from corral.move.client import MoveClient, with_client
 from corral.move.copy import fetching, reading, same_offsets
 from corral.move.copy.time_rules import TimeRules
@@ -354,6 +354,27 @@ def test_a_group_does_not_return_past_records_that_the_move_back_has_lost(broker
     delete_records(target, ("returning", 0), 9)
     assert "the source deleted offsets 0 to 8" in move(brokers, "returning", *back, status=1)
     move(brokers, "returning", *back, "--force")
+
+
+def test_copies_with_their_offsets_do_not_return_to_a_move_back_that_began_before_them(brokers):
+    source, target = brokers
+    source.create_topic("late")
+    write(source, "late", range(5))
+    delete_records(source, ("late", 0), 2)
+    worker = Worker(endpoint(target), endpoint(source), "late", ["late*"])
+    place = partitions.TopicPartition("late", 0)
+
+    async def look():
+        async with MoveClient(endpoint(target)) as ours, MoveClient(endpoint(source)) as theirs:
+            await worker._refresh(ours, theirs)
+        return worker._partitions[slot_of(*place)].get(place)
+
+    create_progress_topic(endpoint(source))
+    assert asyncio.run(look()) is None
+    move(brokers, "late", "run", "--once", "--keep-offsets")
+    assert asyncio.run(look()) is None
+    move(brokers, "late", "promote")
+    assert asyncio.run(look()) == 5
 
 
 def test_a_named_topic_that_was_hidden_begins_where_a_run_first_sees_it(brokers, monkeypatch):

@@ -193,12 +193,14 @@ def test_znodes_that_the_client_cannot_see_completely(tmp_path):
         client = KazooClient(old.address, auth_data=[("digest", "ada:secret")])
         client.start()
         client.create("/secret", b"s", acl[:1])
+        client.create("/zookeeper/secret", b"s", acl[:1])
         client.create("/public", b"p", acl)
         client.create("/public/child", b"c")
         client.stop()
         client.close()
         output = command("backup", tmp_path, "--coordination", old.address, status=3)
         assert "Missing: the znode /secret and its subtree" in output
+        assert "Missing: the znode /zookeeper/secret and its subtree" in output
         assert "Missing: the password hashes in the ACL of /public" in output
         assert "intact" not in output
         for options, expected in (([], "ada:"), (["--acl", "world:anyone:r"], "anyone")):

@@ -132,6 +132,9 @@ async def _save(zookeeper: client.Client) -> tuple[bytes, int]:
                 break
     if "/" not in znodes:
         raise BackupError("the top znode does not exist, or this client may not read it; see --client-configuration")
+    if reserved in tree:
+        # Even if it is not saved: all znodes of clients in it may be unreadable.
+        parents.add(_RESERVED)
     unreadable = await _find_unreadable(
         zookeeper, sorted(parents), {*znodes, *((reserved, *_OF_SERVERS) if reserved else ())}
     )

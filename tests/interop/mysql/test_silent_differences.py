@@ -321,6 +321,14 @@ def test_a_cascade_needs_no_key_that_a_later_rename_brings(mysql, mariadb, is_in
 
 @pytest.mark.parametrize(("kind", "other"), [("mysql", "mariadb"), ("mariadb", "mysql")])
 def test_only_the_log_excuses_a_foreign_key_that_the_target_lacks(request, kind, other, monkeypatch):
+    def query(self, statement, real=Source.query):
+        """As from MariaDB 11.4 on, which shows no end for the events within a transaction."""
+        rows = real(self, statement)
+        if kind != "mariadb" or not statement.startswith("SHOW BINLOG EVENTS"):
+            return rows
+        return [(*row[:4], b"0", row[5]) if b"_rows" in row[2] or row[2] == b"Table_map" else row for row in rows]
+
+    monkeypatch.setattr(Source, "query", query)
     monkeypatch.setattr("corral.mysql.source.later_changes._EVENTS_PER_QUERY", 3)
     source, target = map(request.getfixturevalue, (kind, other))
     name = f"lost_{kind}"
@@ -340,6 +348,7 @@ def test_only_the_log_excuses_a_foreign_key_that_the_target_lacks(request, kind,
         "FLUSH BINARY LOGS",
         "INSERT INTO late VALUES (2, 2)",
         add("child", "p"),
+        "SET foreign_key_checks = 0, unique_checks = 0",
         add("late", "id"),
     )
     with task, pytest.raises(ReplicationError, match=f"can change {name}.child .* the target lacks that key"):
@@ -470,8 +479,8 @@ def test_verify_compares_wider_types_by_value(mariadb, mysql):
 
 
 def test_rows_without_a_key_can_differ_in_the_sign_of_zero(mysql):
-    mysql.run("CREATE DATABASE signs", "CREATE TABLE signs.t (d DOUBLE, n INT)")
-    mysql.run("INSERT INTO signs.t VALUES (0, 1), (-0e0, 1), (-0e0, 2), (0, 2)")
+    mysql.run("CREATE DATABASE signs", "CREATE TABLE signs.t (d DOUBLE, n INT, z DOUBLE ZEROFILL)")
+    mysql.run("INSERT INTO signs.t VALUES (0, 1, -0e0), (-0e0, 1, -0e0), (-0e0, 2, 0), (0, 2, 0)")
     with Task(mysql, mysql, "signs", include=("signs",), renamed={"signs": "signs_copy"}) as task:
         wait_until(lambda: task.error or (task.status and not task.status.tables_left), limit_s=LIMIT_S)
         mysql.run("DELETE FROM signs.t WHERE CONCAT(d, n) IN ('-01', '02')")

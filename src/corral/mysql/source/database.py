@@ -497,8 +497,8 @@ def _has_members(column: TableColumn) -> bool:
 def _expression(column: TableColumn) -> str:
     """What gives the value of a column as the log has it."""
     name = quoted(column.name)
-    if column.kind is Kind.FLOAT:
-        # Alone it comes with six digits. A sum would lose the sign of -0.
+    if column.kind is Kind.FLOAT or column.full_type == "double unsigned zerofill":
+        # Alone, a FLOAT comes with six digits, and ZEROFILL makes 000-0 of -0. A sum would lose the sign of -0.
         return f"{name} * 1e0"
     if column.kind in (Kind.ENUM, Kind.SET, Kind.BITS):
         return f"CAST({name} AS UNSIGNED)"

@@ -25,7 +25,8 @@ _EVENTS_PER_QUERY: Final = 2000
 _CANNOT_SHOW: Final = 1220
 """As for an event above max_allowed_packet."""
 _OF_KEYS: Final = re.compile(rb"\b(?:REFERENCES|RENAME|CHANGE)\b", re.IGNORECASE)
-_SHOWN: Final = re.compile(r"(?:use ([`\"]?)(.*?)\1; )?(.*)", re.DOTALL)
+_SHOWN: Final = re.compile(r"(?:use ([`\"]?)(.*?)\1; )?(?:set [@\w]+=\d(?:, [@\w]+=\d)*; )?(.*)", re.DOTALL)
+"""Before a statement, servers show its database, and MariaDB also settings such as foreign_key_checks=0."""
 
 log = logging.getLogger("corral.replicator")
 
@@ -75,7 +76,8 @@ class LaterChanges:
             while self._read_to < (number, size):
                 where = f"IN '{escape_string(file)}' FROM {self._read_to[1]}"
                 rows = self._source.query(f"SHOW BINLOG EVENTS {where} LIMIT {_EVENTS_PER_QUERY}")
-                if not rows:
+                # From MariaDB 11.4 on, the end of an event within a transaction is 0. Then it is read again.
+                if not rows or (len(rows) == 1 and not int(rows[0][4])):
                     break
                 found = [
                     ((number, int(start)), statement)
@@ -86,7 +88,7 @@ class LaterChanges:
                 self._statements += found
                 # The end of an event has only 32 bits.
                 start, end = int(rows[-1][1]), int(rows[-1][4])
-                self._read_to = number, start + (end - start) % 2**32
+                self._read_to = number, start + ((end - start) % 2**32 if end else 0)
                 if found:
                     yield
 

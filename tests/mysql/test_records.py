@@ -51,6 +51,9 @@ def test_a_changed_key_and_unusual_values() -> None:
     record = json.loads(created[1])
     assert record["after"] == {"id": 2, "f": 0.1, "required": 0, "optional": None, "v": [0.1, 3.4028235e38]}
     assert (record["source"]["ts_ns"], record["ts_us"] // 1000) == (5 * 10**9, record["ts_ms"])
+    # MariaDB 11.4 gives the event the end 0, from which the decoder subtracts its size.
+    event.offset = 2**32 - 40
+    assert json.loads(encoder.records(event, Transaction("0-1-2", "f"))[0][1])["source"]["pos"] == 0
     event.rows[0] = (1, *values), (2, ABSENT, *values[1:])
     with pytest.raises(ReplicationError, match="whose key has changed"):
         encoder.records(event, Transaction("0-1-3", "f"))

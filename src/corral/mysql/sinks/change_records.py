@@ -55,6 +55,9 @@ class Envelopes:
                 f',"file":{json_string(transaction.file)},"pos":',
             )
         before_gtid, before_offset = self._origin_text
+        if not header.position and transaction.id:
+            # From MariaDB 11.4 on, the events within a transaction do not tell where they are.
+            offset = 0
         # Slicing is faster than writing each number.
         micros = str(transaction.committed_at_us or header.timestamp * 10**6 or 1000)
         gtid = f'"{transaction.gtid}"' if transaction.gtid else "null"

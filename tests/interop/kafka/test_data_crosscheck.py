@@ -31,9 +31,10 @@ ANY = -1
 def brokers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[KafkaBroker, KafkaBroker]]:
     """Apache's and ours, each with a coordination service of its own."""
     with Server() as one, Server() as two:
-        # The records are old, and would be deleted at different times.
-        apache = KafkaBroker(APACHE, one.address, tmp_path_factory.mktemp("apache"), log_retention_ms=-1)
-        ours = KafkaBroker(CORRAL, two.address, tmp_path_factory.mktemp("corral"), log_retention_ms=-1)
+        # The records are old, so they and their producers would expire at different times.
+        settings = {"log_retention_ms": -1, "producer_id_expiration_check_interval_ms": 86_400_000}
+        apache = KafkaBroker(APACHE, one.address, tmp_path_factory.mktemp("apache"), **settings)
+        ours = KafkaBroker(CORRAL, two.address, tmp_path_factory.mktemp("corral"), **settings)
         with apache, ours:
             yield apache, ours
 

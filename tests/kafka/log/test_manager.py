@@ -15,7 +15,7 @@ from corral.system.errors import DirectoryInUseError, StorageError
 from corral.system.host import Machine
 from tests.support.faulty_disk import FailingFileSystem, disk_full, input_output_error
 from tests.support.kafka.log_manager import TOPIC_ID, HandClock, opened
-from tests.support.kafka.record_batches import batch, everything
+from tests.support.kafka.record_batches import batch, everything, from_producer
 from tests.support.waiting import until
 
 
@@ -179,6 +179,25 @@ def test_old_segments_and_deleted_partitions_disappear_on_schedule(tmp_path: Pat
         clock.now_ms += 7001
         manager.advance()
         await until(lambda: not [*tmp_path.glob("*-delete"), *tmp_path.glob("t-0/*.deleted")])
+        manager.close()
+
+    asyncio.run(run())
+
+
+def test_producers_first_expire_after_a_whole_interval(tmp_path: Path) -> None:
+    """As in Apache's broker. Until then, a producer of old records gets no duplicates from its retries."""
+    clock = HandClock()
+
+    async def run() -> None:
+        settings = ManagerSettings(producer_id_expiration_ms=1000)
+        manager = opened(tmp_path, machine=Machine(clock=clock), settings=settings)
+        manager.start(asyncio.get_running_loop())
+        log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
+        log.append(from_producer(0, b"a"), leader_epoch=0, now_ms=clock.now_ms)
+        for passed_ms, producers in ((599_000, 1), (2000, 0)):
+            clock.now_ms += passed_ms
+            manager.advance()
+            assert len(log.producers) == producers
         manager.close()
 
     asyncio.run(run())

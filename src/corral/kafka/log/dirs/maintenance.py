@@ -51,6 +51,7 @@ class Maintenance:
         now_ms = self._clock.monotonic_ms()
         later_ms = now_ms + settings.log_initial_task_delay_ms
         high_watermarks_ms = settings.replica_high_watermark_checkpoint_interval_ms
+        producers_ms = settings.producer_id_expiration_check_interval_ms
         checkpoint_ms = min(
             settings.log_flush_offset_checkpoint_interval_ms, settings.log_flush_start_offset_checkpoint_interval_ms
         )
@@ -59,7 +60,7 @@ class Maintenance:
             (self._checkpoint, checkpoint_ms, later_ms),
             (self._checkpoint_high_watermarks, high_watermarks_ms, now_ms + high_watermarks_ms),
             (self._flush_old, min(settings.log_flush_scheduler_interval_ms, _CHECK_MS), now_ms),
-            (self._expire_producers, settings.producer_id_expiration_check_interval_ms, later_ms),
+            (self._expire_producers, producers_ms, now_ms + producers_ms),
             (self._empty_trash, _CHECK_MS, now_ms),
             (reload, _CHECK_MS, now_ms),
         ):

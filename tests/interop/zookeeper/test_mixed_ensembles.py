@@ -72,7 +72,10 @@ def test_each_leads_in_turn_and_nothing_is_lost(tmp_path: Path, layout: str, lea
     asyncio.run(main())
 
 
-@pytest.mark.parametrize(("layout", "observers"), [("AAA", "CC"), ("CCC", "A"), ("888", "C"), ("CCC", "8")])
+@pytest.mark.parametrize(
+    ("layout", "observers"),
+    [("AAA", "CC"), ("CCC", "A"), pytest.param("888", "C", marks=pytest.mark.soak), ("CCC", "8")],
+)
 def test_observers_of_the_other_kind(tmp_path: Path, layout: str, observers: str) -> None:
     """They show what is written elsewhere, take writes, and follow from one leader to the next with their clients."""
 

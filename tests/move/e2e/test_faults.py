@@ -23,7 +23,7 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.records.batch import Record, build_batch
 from corral.move import client, group_offsets, status
 from corral.move import plan as move_plan
-from corral.move.checkpoints.topic import create_progress_topic, slot_of, write_state
+from corral.move.checkpoints.topic import create_progress_topic, read_state, slot_of, write_state
 from corral.move.client import MoveClient, with_client
 from corral.move.copy import fetching, reading, same_offsets
 from corral.move.copy.time_rules import TimeRules
@@ -847,3 +847,17 @@ def test_a_run_goes_on_when_its_transactional_id_has_expired(brokers, monkeypatc
     monkeypatch.setattr(Writer, "commit", commit_as_unknown_producer)
     assert "3 records copied" in move(brokers, "idle", "run", "--once")
     assert len(brokers[1].records("idle")) == 3
+
+
+@pytest.mark.parametrize("error", ["NOT_LEADER_OR_FOLLOWER", "UNKNOWN_TOPIC_OR_PARTITION"])
+def test_reading_waits_for_the_leader_of_a_new_partition(brokers, error):
+    target = endpoint(brokers[1])
+    create_progress_topic(target)
+
+    async def read():
+        async with MoveClient(target) as reader:
+            before = await reader.retry(lambda: read_state(reader))
+            brokers[1].fail_next("Fetch", 2, error=error)
+            assert await read_state(reader) == before
+
+    asyncio.run(read())

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
     from corral.kafka.client.properties import ClientProperties
+    from corral.system.backoff import Backoff
 
 
 COMMITTED: Final = 1
@@ -47,6 +48,7 @@ _MAX_TIMESTAMP: Final = -3
 _MAX_TIMESTAMP_SINCE: Final = 7
 """The version of ListOffsets that finds the record with the largest timestamp (KIP-734)."""
 _ABSENT: Final = {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.TOPIC_AUTHORIZATION_FAILED}
+_NOT_SERVED: Final = {ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}
 STORE_ERRORS: Final = {ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.UNKNOWN_SERVER_ERROR}
 """How Corral's broker and Apache's respond while their remote store fails."""
 
@@ -141,6 +143,20 @@ async def _leader_of(client: MoveClient, topic: str, partition: int) -> int | No
     return await client.leader_id(TopicPartition(topic, partition))
 
 
+async def _leader_after(client: MoveClient, partition: TopicPartition, error_code: int, backoff: Backoff) -> int:
+    """The broker to ask after a fetch has failed. Raises that failure unless it may pass.
+
+    The metadata names the leader of a new partition before that broker serves it.
+    """
+    if error_code in _NOT_SERVED and not backoff.expired:
+        client.invalidate()
+        await asyncio.sleep(backoff.next())
+        leader = await client.retry(lambda: _leader_of(client, *partition))
+        if leader is not None:
+            return leader
+    raise BrokerError(error_code, is_retriable=True).about(f"cannot read {partition} from {client.address}")
+
+
 async def walk(
     client: MoveClient, topic: str, index: int, first: int = 0, stop: int | None = None, *, settled: bool = False
 ) -> AsyncIterator[tuple[int, Record]]:
@@ -155,6 +171,7 @@ async def walk(
     high_watermark = 0
     silence: Silence | None = None
     settling = Silence()
+    backoff: Backoff | None = None
     while leader is not None and (stop is None or position < stop):
         # The first batch comes whole in any case.
         data = await _fetch(client, leader, partition, position, 1 if stop == position + 1 else FETCH_BYTES)
@@ -165,9 +182,10 @@ async def walk(
         if data.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             raise PartitionError(partition, f"cannot read from {client.address}: this user lacks the ACL Read")
         if data.error_code:
-            raise BrokerError(data.error_code, is_retriable=True).about(
-                f"cannot read {partition} from {client.address}"
-            )
+            backoff = backoff or client.backoff()
+            leader = await _leader_after(client, partition, data.error_code, backoff)
+            continue
+        backoff = None
         assert isinstance(data.records, bytes)
         before, end = position, stable_end(data)
         try:

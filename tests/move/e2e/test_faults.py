@@ -358,11 +358,11 @@ def test_a_group_does_not_return_past_records_that_the_move_back_has_lost(broker
 
 def test_copies_with_their_offsets_do_not_return_to_a_move_back_that_began_before_them(brokers):
     source, target = brokers
-    source.create_topic("late")
-    write(source, "late", range(5))
-    delete_records(source, ("late", 0), 2)
-    worker = Worker(endpoint(target), endpoint(source), "late", ["late*"])
-    place = partitions.TopicPartition("late", 0)
+    source.create_topic("tardy")
+    write(source, "tardy", range(5))
+    delete_records(source, ("tardy", 0), 2)
+    worker = Worker(endpoint(target), endpoint(source), "tardy", ["tardy*"])
+    place = partitions.TopicPartition("tardy", 0)
 
     async def look():
         async with MoveClient(endpoint(target)) as ours, MoveClient(endpoint(source)) as theirs:
@@ -371,9 +371,9 @@ def test_copies_with_their_offsets_do_not_return_to_a_move_back_that_began_befor
 
     create_progress_topic(endpoint(source))
     assert asyncio.run(look()) is None
-    move(brokers, "late", "run", "--once", "--keep-offsets")
+    move(brokers, "tardy", "run", "--once", "--keep-offsets")
     assert asyncio.run(look()) is None
-    move(brokers, "late", "promote")
+    move(brokers, "tardy", "promote")
     assert asyncio.run(look()) == 5
 
 

@@ -23,7 +23,7 @@ EDGE_SHARES: Final = {"plain": 0.01, "full": 0.01, "edge": 0.25}
 """How much of a plan is about the prepared directory, by profile."""
 
 REPEATS: Final = 2
-"""How often a run begins anew because the machine stood still. A difference is never a reason for that."""
+"""Limits the repetitions of a run after a stall of the machine. A run that finds a difference is not repeated."""
 
 QUIET: Final = frozenset(
     {

@@ -38,7 +38,7 @@ class TextLimit:
         self.is_of_source = (ours.limits, ours.charset) == (theirs.limits, theirs.charset)
         """Whether the source's column has the same limit, so that all of its values fit."""
         self._characters = theirs.limits[1]
-        """So many fit in any case."""
+        """The number of characters that the column holds, whichever they are."""
 
     def check(self, value: bytes) -> None:
         """Raises ReplicationError if the column would lose the end of a value."""

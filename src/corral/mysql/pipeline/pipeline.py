@@ -260,7 +260,7 @@ class Pipeline:
         return self._filters[name]
 
     def _apply_statement(self, event: Query) -> None:
-        statement = self._statements.read(event)
+        statement = self._statements.read(event, self._tracker.position)
         if statement is not None and self._skips:
             self._skip(statement.text, statement.tables)
         elif statement is not None:

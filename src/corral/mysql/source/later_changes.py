@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import re
+from bisect import bisect_left
 from typing import TYPE_CHECKING, Final
 
 import pymysql
@@ -13,7 +14,7 @@ from corral.mysql.schema.changes import Action, parse_statement
 from corral.mysql.schema.statement_tokens import ANSI_QUOTES
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from corral.mysql.binlog.positions import Position
     from corral.mysql.schema.changes import Statement
@@ -25,47 +26,61 @@ _EVENTS_PER_QUERY: Final = 2000
 _CANNOT_SHOW: Final = 1220
 """As for an event above max_allowed_packet."""
 _OF_KEYS: Final = re.compile(rb"\b(?:REFERENCES|RENAME|CHANGE)\b", re.IGNORECASE)
+_OF_TABLES: Final = re.compile(rb"\b(?:CREATE|DROP|RENAME|CONVERT)\b", re.IGNORECASE)
 _SHOWN: Final = re.compile(r"(?:use ([`\"]?)(.*?)\1; )?(?:set [@\w]+=\d(?:, [@\w]+=\d)*; )?(.*)", re.DOTALL)
 """Before a statement, servers show its database, and MariaDB also settings such as foreign_key_checks=0."""
 
 log = logging.getLogger("corral.replicator")
 
 
-class LaterChanges:
-    """Reads ahead in the source's log, each part of it once."""
+class LaterKeys:
+    """Tells whether the log explains a foreign key that the source has now."""
 
     def __init__(self, source: Source) -> None:
-        self._source = source
-        self._read_to = 0, 0
-        self._statements: list[tuple[tuple[int, int], Statement]] = []
-        """Those that may add a foreign key or rename what it names, with their places in the log."""
+        self._log = _ReadAhead(source, _OF_KEYS)
 
-    def may_add(self, key: ForeignKey, position: Position) -> bool:
-        """Whether the log after a position explains a foreign key that the source has now."""
-        self._statements = [each for each in self._statements if each[0] >= position.place]
-        if self._is_explained(key):
-            return True
+    def may_add(self, key: ForeignKey, position: Position, *, is_at_rename: bool = False) -> bool:
+        """Whether the log from a position on may add a key. A rename at the position itself does not count."""
+        start = int(is_at_rename)
+        return self._log.finds(lambda found: _may_add(found[start:], key), position, f"the foreign key {key.name}")
+
+
+class LaterTables:
+    """Tells whether the log explains that the source has a table now, or lacks it."""
+
+    def __init__(self, source: Source) -> None:
+        self._log = _ReadAhead(source, _OF_TABLES)
+
+    def may_create(self, name: TableName, position: Position) -> bool:
+        """Whether the log from a position on may give this name to a table."""
+        return self._log.finds(lambda found: any(_may_create(each, name) for each in found), position, str(name))
+
+    def may_remove(self, name: TableName, position: Position) -> bool:
+        """Whether the log from a position on may drop a table, or rename it."""
+        return self._log.finds(lambda found: any(_may_remove(each, name) for each in found), position, str(name))
+
+
+class _ReadAhead:
+    """Reads ahead in the source's log, each part of it once, for the statements that match a pattern."""
+
+    def __init__(self, source: Source, pattern: re.Pattern[bytes]) -> None:
+        self._source = source
+        self._pattern = pattern
+        self._read_to = 0, 0
+        self._statements: list[Statement] = []
+        self._places: list[tuple[int, int]] = []
+
+    def finds(self, is_enough: Callable[[list[Statement]], bool], position: Position, subject: str) -> bool:
+        """Whether the statements from a position on pass a test. It reads no further than it must."""
+        passed = bisect_left(self._places, position.place)
+        del self._statements[:passed], self._places[:passed]
         try:
-            return any(self._is_explained(key) for _ in self._read(position))
+            return is_enough(self._statements) or any(is_enough(self._statements) for _ in self._read(position))
         except pymysql.MySQLError as error:
             if error.args[0] != _CANNOT_SHOW:
                 raise
-            log.warning("whether the log adds the foreign key %s later is unknown: %s", key.name, error.args[1])
+            log.warning("whether the log changes %s later is unknown: %s", subject, error.args[1])
             return False
-
-    def _is_explained(self, key: ForeignKey) -> bool:
-        statements = [statement for _, statement in self._statements]
-        if any(
-            each.action is Action.UNKNOWN or {key.child, key.parent} & {*each.moves.values()} for each in statements
-        ):
-            return True
-        own = [each for each in statements if key.child in each.tables]
-        renamed = {new.lower() for each in own for _, new in each.renamed_columns}
-        return any(
-            parent == key.parent and key.columns <= columns | renamed
-            for each in own
-            for parent, columns in _references(each)
-        )
 
     def _read(self, position: Position) -> Iterator[None]:
         """Yields whenever it has found more statements."""
@@ -79,13 +94,15 @@ class LaterChanges:
                 # From MariaDB 11.4 on, the end of an event within a transaction is 0. Then it is read again.
                 if not rows or (len(rows) == 1 and not int(rows[0][4])):
                     break
-                found = [
-                    ((number, int(start)), statement)
+                found = {
+                    (number, int(start)): statement
                     for _, start, kind, _, _, shown in rows
-                    if kind.startswith(b"Query") and _OF_KEYS.search(shown)
+                    if kind.startswith(b"Query") and self._pattern.search(shown)
                     for statement in self._parse(shown)
-                ]
-                self._statements += found
+                    if (number, int(start)) not in self._places[-1:]
+                }
+                self._places += found
+                self._statements += found.values()
                 # The end of an event has only 32 bits.
                 start, end = int(rows[-1][1]), int(rows[-1][4])
                 self._read_to = number, start + ((end - start) % 2**32 if end else 0)
@@ -103,6 +120,33 @@ class LaterChanges:
             statement.action = Action.UNKNOWN
         if statement.action not in (Action.DATA, Action.OTHER):
             yield statement
+
+
+def _may_create(statement: Statement, name: TableName) -> bool:
+    if statement.action in (Action.CREATE_TABLE, Action.MOVE_PARTITION):
+        # MariaDB logs CREATE TABLE IF NOT EXISTS only if there was no such table.
+        return name in statement.tables
+    return name in statement.moves.values()
+
+
+def _may_remove(statement: Statement, name: TableName) -> bool:
+    if statement.action is Action.DROP_TABLE or statement.removes_table:
+        return name in statement.tables
+    if statement.action is Action.DROP_DATABASE or statement.replaces:
+        return statement.database == name.schema
+    return name in statement.moves
+
+
+def _may_add(statements: list[Statement], key: ForeignKey) -> bool:
+    if any(each.action is Action.UNKNOWN or {key.child, key.parent} & {*each.moves.values()} for each in statements):
+        return True
+    own = [each for each in statements if key.child in each.tables]
+    renamed = {new.lower() for each in own for _, new in each.renamed_columns}
+    return any(
+        parent == key.parent and key.columns <= columns | renamed
+        for each in own
+        for parent, columns in _references(each)
+    )
 
 
 def _references(statement: Statement) -> Iterator[tuple[TableName, set[str]]]:

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from corral.mysql.binlog.events import Query
+    from corral.mysql.binlog.positions import Position
     from corral.mysql.schema.changes import Statement
     from corral.mysql.schema.selection import Selection, TableName
     from corral.mysql.source.database import Source
@@ -41,14 +42,14 @@ class LoggedStatements:
         """Whether the source has a view, trigger or function, by the query and the name."""
         self.temporary = TemporaryTables(source, selection, temporary)
 
-    def read(self, event: Query) -> Statement | None:
-        """The statement of an event; None if it cannot have changed anything that is copied."""
+    def read(self, event: Query, position: Position) -> Statement | None:
+        """The statement of an event at a position; None if it cannot have changed anything that is copied."""
         if _OF_TRANSACTIONS.match(event.text) or event.session.is_uncommitted_alter:
             return None
         sql_mode = event.session.sql_mode or 0
         text = with_portable_comments(self._decoded(event), sql_mode, self._source.server)
         statement = parse_statement(text, event.schema, sql_mode, folds_names=self._source.folds_names)
-        if self.temporary.follow(statement, event):
+        if self.temporary.follow(statement, event, position):
             return None
         if (emptied := _EMPTIED.fullmatch(text)) and self._source.engine(statement.tables[0]) == "MEMORY":
             statement = parse_statement(f"TRUNCATE {emptied[1]}", "", folds_names=self._source.folds_names)

@@ -6,11 +6,13 @@ from typing import TYPE_CHECKING, Final
 
 from corral.mysql.schema.changes import Action
 from corral.mysql.servers import quoted
+from corral.mysql.source.later_changes import LaterTables
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from corral.mysql.binlog.events import Format, Query
+    from corral.mysql.binlog.positions import Position
     from corral.mysql.schema.changes import Statement
     from corral.mysql.schema.selection import Selection, TableName
     from corral.mysql.source.database import Source
@@ -30,6 +32,7 @@ class TemporaryTables:
         sessions whose tables are unknown."""
         self._source = source
         self._selection = selection
+        self._later = LaterTables(source)
 
     def begin(self) -> None:
         """Call this at a first position or a rewind. The sessions up to now may have made tables before it."""
@@ -48,7 +51,7 @@ class TemporaryTables:
         """Whether a name stands for a temporary table in a statement."""
         return bool(event.header.flags & _USES_TEMPORARY) and _key(name, event) in self.stored
 
-    def follow(self, statement: Statement, event: Query) -> bool:
+    def follow(self, statement: Statement, event: Query, position: Position) -> bool:
         """Note what a statement does to temporary tables. Returns whether it has changed only those.
 
         Sets ``is_doubtful`` of the statement if the log does not tell.
@@ -61,8 +64,10 @@ class TemporaryTables:
             # Only MariaDB's RENAME TABLE sees temporary tables. It has no flag that would confirm an entry.
             moves = {old: new for old, new in statement.moves.items() if _key(old, event) in self.stored}
             self._replace(list(moves), list(moves.values()), event)
-            copied = filter(self._selection.has, statement.tables)
-            statement.is_doubtful = bool(moves) or any(self._is_untouched(name, event) for name in copied)
+            statement.is_doubtful = bool(moves) or any(
+                self._is_untouched(name, event) or self._contradicts(name, statement, position)
+                for name in filter(self._selection.has, statement.tables)
+            )
         elif statement.action in (Action.ALTER_TABLE, Action.TRUNCATE_TABLE):
             if self.has(names[0], event):
                 self._replace(list(statement.moves), list(statement.moves.values()), event)
@@ -86,6 +91,14 @@ class TemporaryTables:
         # The clock of the file system can be a little behind.
         is_older = 0 < self._source.defined_at_s(name) < event.header.timestamp - 1
         return is_older and self._source.engine(name) == "InnoDB"
+
+    def _contradicts(self, name: TableName, rename: Statement, position: Position) -> bool:
+        """Whether the source has a name that a real rename would have freed, or lacks one that it would have taken."""
+        # Old and new names take turns, so the last name is a new one.
+        is_expected = rename.tables[::-1].index(name) % 2 == 0
+        if (self._source.schema(name) is not None) == is_expected:
+            return False
+        return not (self._later.may_remove if is_expected else self._later.may_create)(name, position)
 
     def _replace(self, old: list[TableName], new: list[TableName], event: Query) -> None:
         kept = set(self.stored).difference(_key(name, event) for name in old)

@@ -16,9 +16,11 @@ from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.statement_tokens import names_in
 from corral.mysql.sinks.database.copied_tables import Treatment
 from corral.mysql.source.cascades import unlogged_effects
-from corral.mysql.source.later_changes import LaterChanges
+from corral.mysql.source.later_changes import LaterKeys
 
 if TYPE_CHECKING:
+    from collections.abc import Collection
+
     from corral.mysql.binlog.events import Rows
     from corral.mysql.schema.foreign_keys import ForeignKeys
     from corral.mysql.schema.selection import Selection, TableName
@@ -41,7 +43,7 @@ class Cascades:
         self._condition = cache(selection.condition)
         self._targets: dict[TableName, TableName | None] = {}
         self._sources: dict[TableName, list[TableName]] = {}
-        self._later = LaterChanges(source)
+        self._later = LaterKeys(source)
 
     def add_keys_of_target(self, keys: ForeignKeys) -> None:
         """The target has the keys of the task's position. Since then, the source may have dropped or moved one."""
@@ -80,7 +82,9 @@ class Cascades:
         """Call this before an event of any table is applied, with its place in the log. Raises ReplicationError."""
         effects = self.effects(event, name)
         if self._missed(event, name, effects) is not None or self._without_key(effects):
-            self._ignore_later_keys(event, name, Position(file, offset, ""))
+            # The snapshot may have created tables at the target since the keys were read.
+            self._source.forget_schemas()
+            self._ignore_later_keys(self.effects(event, name), Position(file, offset, ""))
             effects = self.effects(event, name)
         for child in effects:
             self._tables.note_cascade(child)
@@ -105,28 +109,44 @@ class Cascades:
                 f" the target lacks that key: add it, or drop {self._target_of(lacking[0])} there for a new snapshot"
             )
 
-    def _without_key(self, effects: dict[TableName, set[TableName]]) -> list[TableName]:
+    def follow_rename(self, names: Collection[TableName], file: str, offset: int) -> None:
+        """Call this after tables have got these names, with the statement's place in the log.
+
+        While the rename was ahead of the task, the source's keys had other names and could not be compared.
+        """
+        keys = self._source.foreign_keys(self._selection).keys
+        children = sorted({key.child for key in keys if key.child in names or key.parent in names})
+        self._ignore_later_keys(self._without_key(children), Position(file, offset, ""), is_at_rename=True)
+        for child in self._without_key(children):
+            if self._is_two_way:
+                raise ReplicationError(
+                    f"the target lacks a foreign key that can change {child}, which the log does not show: add it,"
+                    " and run 'corral replicator verify --repair'"
+                )
+            self._tables.restart(child, "the target lacks a foreign key that may have changed it")
+
+    def _without_key(self, children: Collection[TableName]) -> list[TableName]:
         """The complete tables whose copies a person has created without a key, or has taken one from."""
         keys = partial(self._source.foreign_keys, self._selection)
         return [
             child
-            for child in effects
+            for child in children
             if self._tables.is_complete(child) and keys().other_lacks_key_of(child, self._selection.has)
         ]
 
-    def _ignore_later_keys(self, event: Rows, name: TableName, position: Position) -> None:
+    def _ignore_later_keys(
+        self, children: Collection[TableName], position: Position, *, is_at_rename: bool = False
+    ) -> None:
         """In a backlog, the source has keys that the log has yet to add.
 
         That the target lacks one is no proof: a person may have created the table without it.
         """
-        # The snapshot may have created tables at the target since the keys were read.
-        self._source.forget_schemas()
-        keys, children = self._source.foreign_keys(self._selection), self.effects(event, name)
+        keys = self._source.foreign_keys(self._selection)
         for key in keys.keys:
             if key.child not in children or not self._tables.is_complete(key.child):
                 continue
             # The same key under another name is listed twice, and the target's one stays.
-            if keys.does_more_than_other(key) and self._later.may_add(key, position):
+            if keys.does_more_than_other(key) and self._later.may_add(key, position, is_at_rename=is_at_rename):
                 keys.keep_other_actions(key)
 
     def _missed(

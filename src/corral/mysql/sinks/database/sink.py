@@ -166,6 +166,8 @@ class DatabaseSink(Sink):
     def apply_ddl(self, statement: Statement, event: Query, transaction: Transaction) -> None:
         self._ddl.apply(statement, event, transaction.id)
         self._source.forget_schemas()
+        if moves := statement.moves:
+            self._cascades.follow_rename(set(moves.values()), self._file, self._offset)
 
     def replace_tables(self, names: list[TableName], cause: str, position: Position) -> None:
         self._ddl.replace_tables(names, cause)

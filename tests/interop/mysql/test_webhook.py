@@ -176,12 +176,16 @@ def test_each_change_comes_once(source: Database) -> None:
             until(lambda: "shop.child" in dict(receiver.notices), task)
         # Without a snapshot, a notice tells of the time in which a table was left out.
         settings = replace(task.settings, first_copy=False)
-        task.settings = replace(settings, selection=replace(settings.selection, exclude=("shop.t",)))
+        for lacked_by_release in ((), ("patterns", "left_out")):
+            stored = json.loads(task.notes.stored)
+            task.notes.stored = json.dumps({key: stored[key] for key in stored.keys() - lacked_by_release})
+            task.settings = replace(settings, selection=replace(settings.selection, exclude=("shop.t",)))
+            with task:
+                until(lambda: ["shop.t"] in json.loads(task.notes.stored).get("patterns", ()), task)
+            task.settings, receiver.notices = settings, []
+            with task:
+                until(lambda: ("shop.t", "the task has left out shop.t for a time") in receiver.notices, task)
         with task:
-            until(lambda: ["shop", "t"] in json.loads(task.notes.stored)["left_out"], task)
-        task.settings, receiver.notices = settings, []
-        with task:
-            until(lambda: ("shop.t", "the task has left out shop.t for a time") in receiver.notices, task)
             source.run("DROP DATABASE shop")
             until(lambda: "shop.*" in dict(receiver.notices), task)
     assert any("no connection to http" in finding.problem for finding in check_task(task.settings))

@@ -113,7 +113,10 @@ class RecordSink(Sink):
 
     def _was_copied(self, name: TableName) -> bool:
         """Whether a run before the previous one may have sent rows of a table."""
-        return name in self._sent_types
+        if name in self._sent_types:
+            return True
+        # The first release has stored no types. Records in a shared topic may be those of another table.
+        return not self._source.sharing(self._selection, name) and self.has_records(self._selection.target(name))
 
     def wants_rows(self, name: TableName) -> bool:
         return not self._snapshot.covers(name)

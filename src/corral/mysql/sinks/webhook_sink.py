@@ -91,17 +91,19 @@ class WebhookSink(RecordSink):
         self._next = self._first
         self._notices = dict.fromkeys(map(tuple, stored.get("notices", ())))
         """The table, the column and the cause of each, in their order."""
-        self._left_out = {TableName(*name) for name in stored.get("left_out", ())}
-        """The tables that the task has copied, and that its settings have then left out."""
+        left_out = stored.get("left_out", None if "position" in stored else ())
+        self._left_out = None if left_out is None else {TableName(*name) for name in left_out}
+        """The tables that the task has copied, and that its settings have then left out. None if that is unknown: the
+        first release has not stored its patterns."""
 
     def start(self, position: Position, *, is_new: bool) -> None:
         super().start(position, is_new=is_new)
         before = self._last_selection()
-        if before != self._selection:
+        if before != self._selection and self._left_out is not None:
             self._left_out.update(name for name in self._source.tables(before) if not self._selection.has(name))
 
     def _was_copied(self, name: TableName) -> bool:
-        return name in self._left_out
+        return self._left_out is None or name in self._left_out
 
     def list_targets(self, database: str) -> list[TableName]:
         return [TableName(database, "*")]
@@ -224,7 +226,7 @@ class WebhookSink(RecordSink):
             "sent": self._sent,
             "ends_with": self.ends_with,
             "notices": list(self._notices),
-            "left_out": sorted(self._left_out),
+            "left_out": None if self._left_out is None else sorted(self._left_out),
         }
         self._notes.write(json.dumps(content, ensure_ascii=False), now=now)
 

@@ -293,10 +293,12 @@ class _Comparison:
             for name in (result.name, *self._servers[0].sharing(self._selection, result.name))
         )
         sides = (own, side(self._servers[1], second, names, *at_target))
-        if first.key:
-            self._look_again(sides, self._find(sides, reads_all=has_types and not sums_have_types), patience_s)
+        # A row with NULL in its key would be in no range of keys.
+        keys = [theirs for ours, theirs in zip(first.columns, second.columns, strict=True) if ours.name in first.key]
+        if first.key and second.key and not any(column.is_nullable for column in keys):
+            self._compare_ranges(sides, patience_s, reads_all=has_types and not sums_have_types)
         elif documents and not sums_have_types:
-            result.problem = "it has no key by which rows with JSON could be compared"
+            result.problem = "it has no key by which rows with JSON could be compared on both sides"
         else:
             self._compare_whole(sides, patience_s)
         return result
@@ -326,15 +328,17 @@ class _Comparison:
             time.sleep(0.5)
         self._result.problem = (
             f"{sums[0][0]} rows, and {sums[1][0]} at the target, are not the same, or change all the time."
-            " It has no key by which they could be named"
+            " It has no key by which they could be named on both sides"
         )
 
-    def _find(self, sides: tuple[_Side, _Side], *, reads_all: bool) -> dict[str, None]:
-        """The keys of rows that may differ. ``reads_all``: equal checksums do not prove that rows are the same."""
+    def _compare_ranges(self, sides: tuple[_Side, _Side], patience_s: float, *, reads_all: bool) -> None:
+        """Compare a table with a key. ``reads_all``: equal checksums do not prove that rows are the same."""
         suspects: dict[str, None] = {}
+        different: dict[str, list[str]] = {}
         rest: str | None = None
         reader = sides[0].reader
-        while len(suspects) < _SHOWN:
+        # Only rows that still differ count. A task that is behind must not end the comparison early.
+        while len(different) < _SHOWN:
             last = with_room_to_sort(self._servers[0], partial(reader.read_key, rest, _ROWS - 1))
             end = None if last is None else reader.rest_after(last)
             parts = [f"({rest})" if rest else "", f"NOT ({end})" if end else ""]
@@ -346,14 +350,21 @@ class _Comparison:
                 rows = self._read(sides, where)
                 keys = {**rows[0], **rows[1]}
                 suspects |= {key: None for key in keys if rows[0].get(key) != rows[1].get(key)}
+            if end is None or len(suspects) >= _SHOWN:
+                different |= self._look_again(sides, suspects, patience_s)
+                suspects = {}
             if end is None:
-                return suspects
+                break
             rest = end
-        self._result.has_more = True
-        return suspects
+        else:
+            self._result.has_more = True
+        for key, kind in different.items():
+            kind.append(key)
 
-    def _look_again(self, sides: tuple[_Side, _Side], suspects: dict[str, None], patience_s: float) -> None:
-        """Sort out rows whose changes were on the way."""
+    def _look_again(
+        self, sides: tuple[_Side, _Side], suspects: dict[str, None], patience_s: float
+    ) -> dict[str, list[str]]:
+        """Sort out rows whose changes were on the way. Returns the others, each with its list in the result."""
         limit = time.monotonic() + patience_s
         found: dict[str, list[Any]] = {}
         while suspects:
@@ -363,7 +374,9 @@ class _Comparison:
                 break
             if suspects:
                 time.sleep(0.5)
-        for key in suspects:
-            first, second = found[key]
-            kind = self._result.missing if not second else self._result.added if not first else self._result.changed
-            kind.append(key)
+        result = self._result
+        return {
+            key: result.missing if not second else result.added if not first else result.changed
+            for key, (first, second) in found.items()
+            if key in suspects
+        }

@@ -22,8 +22,13 @@ def find_normalizers(source: TableSchema, target: TableSchema) -> Normalizers:
     """For two tables whose columns correspond in their order."""
     found: Normalizers = {}
     for index, (ours, theirs) in enumerate(zip(source.columns, target.columns, strict=True)):
-        if ours.kind in _TIMES and theirs.kind in _TIMES and ours.full_type != theirs.full_type:
+        if ours.full_type == theirs.full_type:
+            continue
+        if ours.kind in _TIMES and theirs.kind in _TIMES:
             found[index] = _without_zeros
+        # Rows are found by the text of their keys.
+        elif theirs.kind is Kind.DECIMAL and ours.kind in (Kind.INTEGER, Kind.DECIMAL) and ours.name in source.key:
+            found[index] = _as_shortest_number
         # As text, a key has another order, and rows are compared in ranges of keys.
         elif (
             ours.kind in (*_TIMES, Kind.INTEGER, Kind.DECIMAL)
@@ -46,6 +51,11 @@ def _without_zeros(time: str) -> str:
     whole, _, fraction = time.partition(".")
     digits = fraction.rstrip("0")
     return f"{whole}.{digits}" if digits else whole.removesuffix(" 00:00:00")
+
+
+def _as_shortest_number(value: int | Decimal) -> int | Decimal:
+    """``Decimal.normalize`` would round to 28 digits."""
+    return Decimal(_without_zeros(f"{value:f}")) if isinstance(value, Decimal) else value
 
 
 def _as_text(value: bytes | str | int | Decimal) -> bytes:

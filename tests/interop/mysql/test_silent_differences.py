@@ -462,6 +462,7 @@ def test_verify_compares_wider_types_by_value(mariadb, mysql):
         ("DATE", "DATETIME", "'2020-01-20'", "'2020-01-20 00:00:01'"),
         ("TIME(1)", "TIME(6)", "'00:00:10.0'", "'00:00:01'"),
         ("INT(5) ZEROFILL", "VARCHAR(30)", "42", "'42 '"),
+        ("DECIMAL(6, 2) ZEROFILL", "VARCHAR(30)", "1.5", "'1.5'"),
         ("DECIMAL(12, 10)", "VARCHAR(30)", "0.0000000010", "'1E-9'"),
         ("DATETIME(3)", "VARCHAR(30)", "'2020-01-20 10:00:00.1'", "'2020-01-20'"),
     ]
@@ -476,6 +477,48 @@ def test_verify_compares_wider_types_by_value(mariadb, mysql):
         mysql.run("USE wider", "DELETE FROM t", "INSERT INTO t SELECT * FROM saved", f"UPDATE t SET {change}")
         (result,) = compare(task.settings, 0, lambda *_: None)
         assert result.is_same == (change == "c0 = c0"), change
+
+
+def test_long_numbers_find_their_rows_by_a_text_key(mariadb, mysql):
+    mariadb.run("CREATE DATABASE longs", "CREATE TABLE longs.t (id BIGINT PRIMARY KEY, v DECIMAL(3, 1))")
+    mysql.run("CREATE DATABASE longs", "CREATE TABLE longs.t (id VARCHAR(20) PRIMARY KEY, v TEXT)")
+    first = 2**60
+    with Task(mariadb, mysql, "longs", include=("longs",)) as task:
+        task.catch_up()
+        mariadb.run(
+            f"INSERT INTO longs.t VALUES ({first}, NULL), ({first + 1}, 0), ({first + 2}, 0)",
+            f"UPDATE longs.t SET v = 1 WHERE id = {first + 1}",
+            f"DELETE FROM longs.t WHERE id = {first + 2}",
+        )
+        task.catch_up()
+    assert mysql.run("SELECT * FROM longs.t ORDER BY id") == ((str(first), None), (str(first + 1), "1.0"))
+
+
+def test_verify_compares_the_whole_table_if_the_target_has_another_key(mariadb, mysql, monkeypatch):
+    monkeypatch.setattr("corral.mysql.verify.comparison._ROWS", 2)
+    monkeypatch.setattr("corral.mysql.verify.comparison._SHOWN", 2)
+    text = "VARCHAR(9) COLLATE utf8mb4_{} PRIMARY KEY"
+    tables = {
+        # In another order, the first range has rows that only seem to differ, as those of a task that is behind do.
+        "ordered": (text.format("bin"), text.format("general_ci"), "('B'), ('C'), ('a'), ('ab'), ('y')", "('z')"),
+        "scaled": ("DECIMAL(5, 2) PRIMARY KEY", "DECIMAL(9, 4) PRIMARY KEY", "(0), (1.5), (100)", "(1.5001)"),
+        "whole": ("INT PRIMARY KEY", "DECIMAL(12, 2) PRIMARY KEY", "(0), (1), (100)", "(10)"),
+        "keyless": ("INT PRIMARY KEY", "INT NOT NULL", "(1), (2), (3)", "(1)"),
+        "nullable": ("INT PRIMARY KEY", "INT UNIQUE", "(1), (2), (3)", "(NULL)"),
+    }
+    for side, server in enumerate((mariadb, mysql)):
+        server.run("CREATE DATABASE keyed")
+        for name, table in tables.items():
+            server.run(f"CREATE TABLE keyed.{name} (id {table[side]})", f"INSERT INTO keyed.{name} VALUES {table[2]}")
+    settings = Task(mariadb, mysql, "keyed", include=("keyed",)).settings
+    for result in compare(settings, 0, lambda *_: None):
+        assert (result.is_same, result.has_more) == (True, False), result
+    mysql.run(*(f"INSERT INTO keyed.{name} VALUES {table[3]}" for name, table in tables.items()))
+    found = {result.name.table: result.problem or result.added for result in compare(settings, 0, lambda *_: None)}
+    assert all(found.pop(name).startswith("3 rows, and 4 at the target") for name in ("keyless", "nullable"))
+    assert found == {"ordered": ["`id` = _utf8mb4 X'7a'"], "scaled": ["`id` = 1.5001"], "whole": ["`id` = 10"]}
+    mysql.run("DELETE FROM keyed.ordered")
+    assert [result.name.table for result in compare(settings, 0, lambda *_: None) if result.has_more] == ["ordered"]
 
 
 def test_rows_without_a_key_can_differ_in_the_sign_of_zero(mysql):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.tables import Kind
@@ -23,6 +24,11 @@ def literal_writer(kind: Kind, charset: str | None) -> Callable[[Any], bytes]:
 
         return write_string
     return _WRITERS[kind]
+
+
+def number_as_text(value: int | Decimal | None) -> bytes:
+    """For a text column. MySQL compares text with a number as two DOUBLEs: with 16 digits, and without an index."""
+    return _text(f"{value:f}" if isinstance(value, Decimal) else None if value is None else str(value))
 
 
 def column_literals(kind: Kind, write: Callable[[Any], bytes], values: Sequence[Any]) -> tuple[bytes, Iterable[Any]]:

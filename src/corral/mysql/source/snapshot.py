@@ -111,7 +111,8 @@ def _as_text(schema: TableSchema) -> TableSchema:
     """The table with strings for the values that a target database reads as the source writes them: that is faster."""
     columns = [
         replace(column, kind=Kind.STRING, charset="utf8mb4")
-        if column.kind in _EXACT_AS_TEXT and column.name not in schema.key
+        # A text column would keep the zeros of ZEROFILL, which the binlog's values lack.
+        if column.kind in _EXACT_AS_TEXT and column.name not in schema.key and "zerofill" not in column.full_type
         else column
         for column in schema.columns
     ]

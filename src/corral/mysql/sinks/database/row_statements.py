@@ -12,7 +12,7 @@ from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.json_expressions import JsonWriter
-from corral.mysql.schema.literals import column_literals, literal_writer
+from corral.mysql.schema.literals import column_literals, literal_writer, number_as_text
 from corral.mysql.schema.tables import is_hash_column
 from corral.mysql.servers import quoted
 from corral.mysql.sinks.database.text_limits import TextLimit, check_texts
@@ -148,6 +148,8 @@ class RowWriter:
             writer = literal_writer(column.kind, charset)
             if column.kind is other.kind is Kind.JSON:
                 writer = JsonWriter(version, f"{source.schema}.{source.name}.{column.name}")
+            elif column.kind in (Kind.INTEGER, Kind.DECIMAL) and other.kind is Kind.STRING:
+                writer = number_as_text
             # A generated column is not written, but may identify the row.
             by_name[name] = _Field(index, quoted(name).encode(), writer, other, column.kind)
             if not other.is_generated:

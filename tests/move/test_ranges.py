@@ -20,6 +20,14 @@ def test_each_offset_is_translated_exactly() -> None:
     assert [known.to_source(offset) for offset in (0, 100, 102, 103, 104, 105, 200)] == [5, 5, 8, 9, 9, 11, 11]
 
 
+def test_kept_offsets_end_before_other_records() -> None:
+    for later, end in (((4, 4), 5), ((4, 6), 4), ((6, 6), 4), ((6, 4), 4)):
+        known = OffsetMap()
+        known.add(join([(2, 2), (3, 3)]), 4)
+        known.add(join([later]), 7)
+        assert known.kept_end == end
+
+
 def test_an_empty_partition_begins_at_the_beginning() -> None:
     known = OffsetMap()
     assert known.to_target(0) is None

@@ -35,10 +35,11 @@ async def _fetch_opposite(
 async def fetch_copied_ends(source: MoveClient, target: MoveClient) -> dict[TopicPartition, int]:
     """Where the records of the source begin that are not copies, in topics that were copied with their offsets.
 
-    Raises ClientError, MoveError.
+    The same move may have made ordinary copies later, with the source's own records before them. Those copies name
+    their producer. Raises ClientError, MoveError.
     """
     maps = await _fetch_opposite(source, target, keeping_offsets=True)
-    return {partition: known.target_end for partition, known in maps.items()}
+    return {partition: known.kept_end for partition, known in maps.items()}
 
 
 async def find_unpromoted(source: MoveClient, target: MoveClient, topics: Iterable[Topic]) -> set[str]:

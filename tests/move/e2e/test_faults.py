@@ -692,8 +692,11 @@ def test_own_records_come_behind_all_offsets_of_the_source(brokers, monkeypatch,
     wait_until(lambda: not settings_of(target, name).get("corral.copied.by"))
     write(target, name, ["own"])
     assert target.records(name)[-1].offset == 11
+    # A producer that has not moved yet. The move back must not take everything before its copy for copies.
+    write(source, name, ["late"])
+    assert "1 record copied" in move(brokers, name, "run", "--once")
     assert "1 record copied" in move((target, source), name, "run", "--once")
-    assert "the same, 11 and 11 records" in move(brokers, name, "verify")
+    assert "the same, 12 and 12 records" in move(brokers, name, "verify")
 
 
 @pytest.mark.parametrize(("name", "options"), [("return-plain", []), ("return-kept", ["--keep-offsets"])])

@@ -59,6 +59,16 @@ class OffsetMap:
         """The offset of the target after the last copied record; 0 if there is none."""
         return self._ranges[-1].target + self._ranges[-1].length if self._ranges else 0
 
+    @property
+    def kept_end(self) -> int:
+        """The offset after the first copies, as far as they have kept their offsets and nothing lies between them."""
+        end = 0
+        for index, each in enumerate(self._ranges):
+            if each.source != each.target or (index and each.target > end):
+                break
+            end = max(end, each.target + each.length)
+        return end
+
     def target_spans(self) -> list[tuple[int, int]]:
         """The first and the next offset of each stretch of the target that has only copies and their markers."""
         bounds = [self.target_start, *(bound for gap in self.gaps for bound in gap), self.target_end]

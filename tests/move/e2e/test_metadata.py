@@ -5,7 +5,7 @@ from click.testing import CliRunner
 from corral.cli.main import corral
 from corral.move import cluster_metadata
 from corral.testing import Broker
-from tests.support.move.commands import create, run
+from tests.support.move.commands import create, run, write
 
 
 def config(broker, *arguments):
@@ -30,7 +30,7 @@ def test_defaults_are_not_copied_over_topics_that_only_the_target_has():
         assert "12345" in config(target, "describe")
 
 
-def test_a_group_without_configs_is_no_error_but_an_unreadable_one_is(monkeypatch):
+def test_a_group_without_configs_is_no_error_but_what_acls_forbid_is(monkeypatch):
     async def list_as_kafka(_):
         return ["emptied"]
 
@@ -45,3 +45,9 @@ def test_a_group_without_configs_is_no_error_but_an_unreadable_one_is(monkeypatc
         acl = ["acl", "add", "--group", "emptied", "--allow-principal", "User:ann", "-b", source.address]
         assert CliRunner().invoke(corral, acl).exit_code == 0
         assert "cannot read the configs of" in run(*arguments, status=1, has_topic=False)
+        create(target, "denied", 2)
+        write(target, "denied", range(3))
+        for rule in (["--allow-principal", "User:*"], ["--deny-principal", "User:*", "--operation", "Write"]):
+            acl = ["acl", "add", "--topic", "denied", *rule, "-b", source.address]
+            assert CliRunner().invoke(corral, acl).exit_code == 0
+        assert "this user lacks the ACL Write" in run((target, source), "denied", "run", "--once", status=1)

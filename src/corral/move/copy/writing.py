@@ -24,7 +24,7 @@ from corral.kafka.protocol.messages.transactions import (
     InitProducerIdRequest,
     InitProducerIdResponse,
 )
-from corral.kafka.protocol.partitions import by_topic
+from corral.kafka.protocol.partitions import TopicPartition, by_topic
 from corral.move.client import MoveClient
 from corral.move.copy.batches import stamp
 from corral.move.errors import MoveError, PartitionError
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
 
     from corral.kafka.client.connection import BrokerConnection
     from corral.kafka.client.properties import ClientProperties
-    from corral.kafka.protocol.partitions import TopicPartition
     from corral.kafka.protocol.schema import Message
     from corral.move.checkpoints.ranges import CopiedRange
     from corral.move.copy.batches import Copied
@@ -210,13 +209,16 @@ class Writer:
         )
 
         def error_of(response: AddPartitionsToTxnResponse) -> int:
-            codes = [
-                each.partition_error_code
+            codes = {
+                TopicPartition(topic.name, each.partition_index): each.partition_error_code
                 for topic in response.results_by_topic_v3_and_below
                 for each in topic.results_by_partition
-            ]
+            }
+            for partition, code in codes.items():
+                if code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+                    raise PartitionError(partition, f"{self._address} refuses records: this user lacks the ACL Write")
             # The others are then not attempted.
-            return next((code for code in codes if code and code != ErrorCode.OPERATION_NOT_ATTEMPTED), 0)
+            return next((code for code in codes.values() if code and code != ErrorCode.OPERATION_NOT_ATTEMPTED), 0)
 
         await self._ask_coordinator(request, AddPartitionsToTxnResponse, error_of)
         self._added |= partitions

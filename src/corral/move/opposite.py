@@ -8,11 +8,11 @@ from corral.move.checkpoints.bindings import find_conflicts
 from corral.move.checkpoints.topic import SLOTS, fetch_progress, read_state
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.loop_prevention import moves_from
-from corral.move.state import topics_given_at
+from corral.move.state import suspended_rules, topics_given_at
 from corral.move.topic_settings import COPIED_BY
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Collection, Iterable
 
     from corral.kafka.client.properties import ClientProperties
     from corral.kafka.protocol.partitions import TopicPartition
@@ -55,6 +55,15 @@ async def find_unpromoted(source: MoveClient, target: MoveClient, topics: Iterab
     for name, given in topics_given_at(state, copies, (await target.metadata()).cluster_id).items():
         found |= {*given} - (await find_conflicts(target, source, name, given, {})).keys()
     return found
+
+
+async def find_created(source: MoveClient, target: MoveClient, topics: Collection[str]) -> set[str]:
+    """Those of the source's topics that a move from the target has created. Raises ClientError, MoveError."""
+    if not topics:
+        return set()
+    state, _ = await read_state(source)
+    moves = topics_given_at(state, topics, (await target.metadata()).cluster_id)
+    return {topic for name, given in moves.items() for topic in suspended_rules(state, name).keys() & given}
 
 
 def read_opposite(source: ClientProperties, target: ClientProperties) -> dict[TopicPartition, OffsetMap]:

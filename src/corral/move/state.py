@@ -137,6 +137,11 @@ def _begun_topics(state: Entries, move: str) -> set[str]:
     return {topic for (topic,) in state_of(state, SETTINGS, move)}
 
 
+def taken_topics(state: Entries) -> set[str]:
+    """The topics that any move has begun."""
+    return {key[2] for key in state if key[0] == SETTINGS}
+
+
 def open_topics(state: Entries, move: str, patterns: Collection[str]) -> set[str]:
     """The topics that a move has begun, unless they were promoted, or a run has accounted for their deletion."""
     return {topic for topic in _matching(_begun_topics(state, move), patterns) if not state.get((ENDED, move, topic))}
@@ -174,8 +179,7 @@ def awaited_topics(
     state: Entries, move: str, patterns: Collection[str], topics: Iterable[str], source_id: str | None
 ) -> set[str]:
     """The :func:`young_topics` that match, unless another move takes care of them."""
-    taken = {key[2] for key in state if key[0] == SETTINGS}
-    return young_topics(state, move, _matching(topics, patterns), source_id) - taken
+    return young_topics(state, move, _matching(topics, patterns), source_id) - taken_topics(state)
 
 
 def choose_starts(

@@ -49,7 +49,7 @@ from corral.move.inventory import (
     read_settled_ends,
 )
 from corral.move.losses import find_gone, lost_with, positions_of
-from corral.move.opposite import fetch_copied_ends, find_unpromoted
+from corral.move.opposite import fetch_copied_ends, find_created, find_unpromoted
 from corral.move.plan import make_plan, prepare_target
 from corral.move.sharing import Alone, Shared, worker_name
 from corral.move.state import (
@@ -64,6 +64,7 @@ from corral.move.state import (
     open_topics,
     starts_in,
     suspended_rules,
+    taken_topics,
 )
 from corral.recipes import OwnershipLostError
 
@@ -357,6 +358,15 @@ class Worker:
             log.error("%s", conflicts[topic])
         # Only the first look compares the checkpoints of topics without ids, so its findings stay.
         self._conflicts |= conflicts
+        # These were not promoted, no other move takes care of them, and they do not come from the target.
+        neglected = (others - taken_topics(state)) | (others & created)
+        neglected -= await find_created(source, target, neglected)
+        others -= neglected
+        for topic in sorted(neglected):
+            reason = f"{topic} exists at the target, so it cannot keep offsets: copy it in a run without --keep-offsets"
+            plan.block({topic: reason})
+            if topic not in self._obstacles:
+                log.error("%s", reason)
         plan.block({topic: reason for topic, reason in self._conflicts.items() if topic in plan.topics})
         self._obstacles = dict(plan.obstacles)
         if is_first and others:

@@ -316,6 +316,23 @@ def test_kept_offsets_with_deleted_records(brokers):
     run(brokers, "kept", "verify", has_topic=False)
 
 
+def test_a_run_that_keeps_offsets_fails_for_topics_that_cannot(brokers):
+    source, target = brokers
+    ends = "--from", source.address, "--to", target.address
+    for topic in ("mixed", "mixed-there", "mixed-plain"):
+        source.create_topic(topic)
+    target.create_topic("mixed-there")
+    command("move", "run", "--once", *ends, "--name", "mixed", "--topic", "mixed", "--keep-offsets")
+    command("move", "run", "--once", *ends, "--name", "mixed", "--topic", "mixed-plain")
+    output = move(brokers, "mixed", "run", "--once", status=1)
+    assert "Error: mixed-there exists at the target" in output
+    assert "Error: mixed-plain exists at the target" in output
+    command("move", "run", "--once", *ends, "--name", "unmixed", "--topic", "mixed-there")
+    target.create_topic("mixed-theirs")
+    move((target, source), "mixed-theirs", "run", "--once")
+    command("move", "run", "--once", *ends, "--name", "mixed", "--topic", "mixed", "--topic", "mixed-t*")
+
+
 def test_offsets_that_are_deleted_while_no_run_copies_are_named(brokers):
     source = brokers[0]
     source.create_topic("paused")

@@ -51,3 +51,10 @@ def test_a_group_without_configs_is_no_error_but_what_acls_forbid_is(monkeypatch
             acl = ["acl", "add", "--topic", "denied", *rule, "-b", source.address]
             assert CliRunner().invoke(corral, acl).exit_code == 0
         assert "this user lacks the ACL Write" in run((target, source), "denied", "run", "--once", status=1)
+        create(source, "shown")
+        acl = ["acl", "add", "--topic", "hidden", "--allow-principal", "User:ann", "-b", source.address]
+        assert CliRunner().invoke(corral, acl).exit_code == 0
+        run((source, target), "shown", "run", "--once", "--topic", "hidden", "--topic", "misspelt", status=1)
+        output = run((source, target), "shown", "verify", status=1, has_topic=False)
+        assert "Error: hidden is not compared" in output
+        assert f"Warning: not compared: {source.address} has no topic misspelt" in output

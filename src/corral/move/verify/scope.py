@@ -10,7 +10,15 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.client import with_client
 from corral.move.errors import MoveError
-from corral.move.inventory import PROGRESS_TOPIC, describe_absent, describe_unseen, read_cluster, read_topics
+from corral.move.inventory import (
+    PROGRESS_TOPIC,
+    describe_absent,
+    describe_unseen,
+    find_hidden,
+    is_glob,
+    read_cluster,
+    read_topics,
+)
 from corral.move.losses import find_losses
 from corral.move.state import (
     PRODUCER,
@@ -21,6 +29,7 @@ from corral.move.state import (
     moves_with,
     outrun_copies,
     patterns_in,
+    taken_topics,
     topics_of_move,
 )
 from corral.move.verify.consuming import PlainConsumer
@@ -48,7 +57,15 @@ def read_scope(source: ClientProperties, target: ClientProperties, move: str, pa
     state, errors = _try_state(target)
     warnings = describe_unseen(source, patterns or patterns_in(state, move) or ["*"])
     if patterns is None:
-        warnings += [f"not compared: {line}" for line in describe_absent(source, patterns_in(state, move), topics)]
+        absent = {name for name in patterns_in(state, move) if not is_glob(name)} - topics.keys()
+        # A hidden topic may have records. If a run has begun it, it counts among the losses.
+        hidden = find_hidden(source, absent - taken_topics(state))
+        errors += [
+            f"{name} is not compared: this user lacks the ACL Describe at {source.bootstrap_servers}. To leave it out,"
+            " name the others with --topic"
+            for name in sorted(hidden)
+        ]
+        warnings += [f"not compared: {line}" for line in describe_absent(source, absent - hidden, topics)]
         given = {name: topics[name] for name in topics_of_move(state, move, list(topics))}
         if others := sorted(topics.keys() - given.keys()):
             warnings.append(f"not part of this move, and not compared: {', '.join(others)}")

@@ -360,6 +360,40 @@ def test_only_the_log_excuses_a_foreign_key_that_the_target_lacks(request, kind,
 
 
 @pytest.mark.parametrize(
+    ("name", "renames", "child"),
+    [
+        ("of_child", ["child TO kid"], "kid"),
+        ("of_parent", ["parent TO father"], "child"),
+        ("and_back", ["child TO kid", "kid TO child"], "child"),
+    ],
+)
+def test_a_rename_does_not_hide_that_the_target_lacks_a_foreign_key(mariadb, mysql, caplog, name, renames, child):
+    use, key = f"USE {name}", "FOREIGN KEY (id) REFERENCES parent (id) ON DELETE CASCADE"
+    mysql.run(
+        f"CREATE DATABASE {name}",
+        use,
+        *(f"CREATE TABLE {table} (id INT PRIMARY KEY) SELECT 1 AS id UNION SELECT 2" for table in ("parent", "child")),
+        f"ALTER TABLE child ADD CONSTRAINT k {key}",
+        f"CREATE TABLE kept (id INT PRIMARY KEY, {key})",
+        "CREATE TABLE late (id INT PRIMARY KEY)",
+    )
+    with Task(mysql, mariadb, name, include=(name,)) as task:
+        task.catch_up()
+    mariadb.run(use, "ALTER TABLE child DROP FOREIGN KEY k")
+    mysql.run(
+        use,
+        "DELETE FROM parent WHERE id = 1",
+        "RENAME TABLE kept TO kept2, late TO late2",
+        f"ALTER TABLE late2 ADD {key}",
+        *(f"RENAME TABLE {rename}" for rename in renames),
+    )
+    with task:
+        task.catch_up()
+    assert mariadb.run(f"SELECT id FROM {name}.{child}") == ((2,),)
+    assert [line.split()[0] for line in caplog.messages if "is copied" in line] == [f"{name}.{child}"]
+
+
+@pytest.mark.parametrize(
     ("name", "ours", "theirs", "fitting", "cut"),
     [
         ("spaces", "VARCHAR(9)", "VARCHAR(3)", "'äö '", "'abc '"),
@@ -437,6 +471,35 @@ def test_mariadb_renames_temporary_and_real_tables_alike(mariadb, mysql):
     with task:
         task.catch_up()
     assert difference(mariadb, mysql, "alike.t", "alike.v", "alike.w") == []
+
+
+def test_names_tell_the_rename_of_a_temporary_table(mariadb, mysql, caplog):
+    """Here the creation times of the real tables do not."""
+    use = "USE names"
+    create = "CREATE TABLE {} (id INT PRIMARY KEY) ENGINE=MyISAM SELECT 1 AS id".format
+    mariadb.run("CREATE DATABASE names", use, *map(create, "abcd"))
+    with Task(mariadb, mysql, "names", include=("names",)) as task:
+        task.catch_up()
+    mariadb.run(
+        use,
+        "RENAME TABLE a TO a1",
+        "CREATE TABLE IF NOT EXISTS a LIKE a1",
+        "RENAME TABLE a TO x, b TO a, x TO b",
+        "RENAME TABLE a TO x, x TO a",
+        "RENAME TABLE a1 TO a2, b TO b1",
+        "DROP TABLE a2",
+        "ALTER TABLE b1 RENAME b",
+    )
+    with task:
+        task.catch_up()
+    assert "is copied" not in caplog.text
+    hide = "CREATE TEMPORARY TABLE {} (id INT)".format
+    mariadb.run(use, hide("c"), "RENAME TABLE c TO c1", hide("d"), "RENAME TABLE d TO d1")
+    mariadb.run(use, "DROP TABLE d")
+    with task:
+        task.catch_up()
+    assert mysql.run("SHOW TABLES FROM names") == (("a",), ("b",), ("c",))
+    assert difference(mariadb, mysql, "names.a", "names.b", "names.c") == []
 
 
 def test_a_uuid_is_no_text(mariadb):
@@ -635,6 +698,24 @@ def test_a_task_to_topics_tells_of_each_truncate_and_stops_at_a_reset(broker, ma
     reset_log(mariadb)
     with writer, pytest.raises(ReplicationError, match="as after RESET MASTER"):
         writer.fail()
+
+
+def test_a_table_that_was_left_out_is_known_by_its_topic(broker, mariadb, mysql, monkeypatch):
+    """The first release has not stored which tables it has sent."""
+    monkeypatch.setattr("corral.mysql.sinks.topic_sink.TopicSink.store_types", lambda *_: None)
+    reader = FromTopic(broker, mysql, "paused")
+    mariadb.run("CREATE DATABASE paused", "CREATE TABLE paused.t (id INT PRIMARY KEY, v INT) SELECT 1 AS id")
+    writer = Task(mariadb, mariadb, "paused-writer", include=("paused",))
+    settings = writer.settings = replace(writer.settings, topics=Topics(str(broker.address), "p"))
+    with reader:
+        with writer:
+            wait_for_rows(reader, reader.select, ((1,),))
+        writer.settings = replace(settings, selection=replace(settings.selection, exclude=("paused.t",)))
+        with writer:
+            wait_until(lambda: writer.status, limit_s=LIMIT_S)
+        writer.settings = settings
+        with writer, pytest.raises(ReplicationError, match=r"has left out paused\.t"):
+            reader.fail()
 
 
 def test_a_truncate_of_one_table_keeps_the_others_in_its_topic(broker, mariadb, mysql):

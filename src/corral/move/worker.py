@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.client.client import TIMEOUT_S
 from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.errors import ErrorCode
-from corral.move.checkpoints.bindings import bind, find_conflicts
+from corral.move.checkpoints.bindings import bind, describe_conflict, find_conflicts
 from corral.move.checkpoints.reports import (
     accept_losses,
     withdraw_losses,
@@ -461,6 +461,11 @@ class Worker:
                     # Its plan is too old to tell where they ended.
                     self._seen_ends = {}
                     await self._record_deleted(target, (await read_state(target)).entries, shown)
+                    self._drop(absent)
+                if absent := copying - (await asyncio.to_thread(read_cluster, self._target)).topics.keys():
+                    reason = f"{target.address} does not have the topic"
+                    self._obstacles |= {topic: describe_conflict(topic, reason) for topic in absent}
+                    self._time_rules.topics -= absent
                     self._drop(absent)
 
     async def _update_target(self, source: MoveClient, target: MoveClient, plan: Plan) -> None:

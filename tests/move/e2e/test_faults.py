@@ -475,16 +475,19 @@ def test_a_worker_that_watches_a_topic_knows_what_is_lost_with_it(brokers):
 
 def test_a_run_with_an_end_does_not_wait_for_a_deleted_topic(brokers, monkeypatch):
     source, work = brokers[0], Worker._work
-    source.create_topic("dropped")
-    write(source, "dropped", range(5))
+    for topic in ("dropped", "dropped-copy"):
+        source.create_topic(topic, message_timestamp_type="LogAppendTime")
+        write(source, topic, range(5))
 
     async def delete_first(*arguments):
         delete_topic(source, "dropped")
+        delete_topic(brokers[1], "dropped-copy")
         await work(*arguments)
 
     monkeypatch.setattr(Worker, "_work", delete_first)
     output = move(brokers, "dropped", "run", "--once", "--refresh", 0.1, status=1)
     assert "Error: dropped-0: the source deleted the topic" in output
+    assert f"Error: dropped-copy cannot continue from its checkpoints: {brokers[1].address} does not have" in output
 
 
 def test_a_worker_that_has_failed_does_not_wait_for_the_others(brokers):

@@ -30,6 +30,11 @@ from bench.harness.report import Section, Table, number, one_to, to_one
 _LIMIT_S = 120.0
 _COLUMNS = "id INT PRIMARY KEY AUTO_INCREMENT, name VARCHAR(40), price DECIMAL(10, 2), at DATETIME(3)"
 _VALUES = "(DEFAULT, 'a name of some length', ROUND(RAND() * 1000, 2), NOW(3))"
+_DOCUMENT = (
+    """CONCAT('{"customer": ', id, ', "mail": "someone@example.org", "tags": ["new", "gift"], "lines": [{"count": 2,"""
+    """ "price": ', price, '}]}')"""
+)
+"""As applications write it: as text."""
 _ROWS = 1000
 """In one transaction, and in one statement that fills the table."""
 
@@ -229,7 +234,7 @@ def _snapshots(source: Database, targets: tuple[Database, Database], corral: Cor
     return table
 
 
-def measure(kind: str, rounds: int, size: int, copied: int, directory: Path) -> Section:
+def measure(kind: str, rounds: int, size: int, copied: int, directory: Path, *, has_json: bool) -> Section:
     """Measure with one kind of server. ``size`` counts small transactions, and ``copied`` the snapshot's rows."""
     with ExitStack() as opened:
         say(f"{kind}: starting three servers")
@@ -238,11 +243,13 @@ def measure(kind: str, rounds: int, size: int, copied: int, directory: Path) -> 
         )
         source.run("CREATE DATABASE shop", f"CREATE TABLE shop.t ({_COLUMNS})")
         _write(source, copied // _ROWS, _ROWS)
+        if has_json:
+            source.run("ALTER TABLE shop.t ADD document JSON", f"UPDATE shop.t SET document = {_DOCUMENT}")
         corral = Corral(source, targets[0])
         opened.callback(corral.stop)
         say(f"{kind}: snapshot of {copied:,} rows")
         copies = _snapshots(source, (targets[0], targets[1]), corral, copied)
-        if not rounds:
+        if has_json or not rounds:
             return Section(f"Copying changes: {kind}", "", [copies])
         replica = _replica_of(source, targets[1])
 
@@ -305,13 +312,12 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=1, help="0: only the snapshot")
     parser.add_argument("--snapshot", type=int, default=1000, help="thousands of rows in the snapshot")
     parser.add_argument("--size", type=int, default=2000, help="small transactions in each round")
+    parser.add_argument("--json", action="store_true", help="only the snapshot, of a table with a JSON column")
     arguments = parser.parse_args()
+    sizes = arguments.rounds, arguments.size, arguments.snapshot * _ROWS
     for kind in arguments.kinds:
         with tempfile.TemporaryDirectory(prefix="corral-bench-") as directory:
-            print(
-                measure(kind, arguments.rounds, arguments.size, arguments.snapshot * _ROWS, Path(directory)).markdown(),
-                flush=True,
-            )
+            print(measure(kind, *sizes, Path(directory), has_json=arguments.json).markdown(), flush=True)
 
 
 if __name__ == "__main__":

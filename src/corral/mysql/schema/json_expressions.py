@@ -17,8 +17,9 @@ from corral.mysql.schema.literals import literal_writer
 SUBQUERY: Final = b"(SELECT v FROM JSON_TABLE("
 """Begins an expression for which the server makes a temporary table. Its time grows with the square of their number."""
 
-_MAY_BE_INEXACT: Final = re.compile(r"\.\d+0\b|[\d.]{16}|\de[-+]?\d+(?:[,\]}]|$)")
-"""Numbers that the server's parser may change: with zeros at the end, more than 15 digits, or an exponent."""
+_MAY_BE_INEXACT: Final = re.compile(r"[0-9.](?:(?<=\.)[0-9]+0\b|[0-9.]{15}|(?<!\.)e[-+]?[0-9]+(?:[,\]}]|$))")
+"""Numbers that the server's parser may change: with zeros at the end, more than 15 digits, or an exponent. With one
+first character for all three, the search is three times as fast."""
 _LONG_TIMES_SINCE: Final = (9, 6, 0)
 """The first version that is known to store all times in JSON as they are."""
 _KEEPS_TIMES: Final = "CAST(CAST(TIME'32:00:00' AS JSON) AS CHAR) LIKE '%32%'"

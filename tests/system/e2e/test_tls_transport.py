@@ -10,13 +10,18 @@ import socket
 import ssl
 import struct
 import sys
+from contextlib import ExitStack, suppress
 from itertools import pairwise
+from types import SimpleNamespace
 from typing import TYPE_CHECKING
+from unittest.mock import Mock
 
 import pytest
 import uvloop
 
+from corral.system.net.dialing import connect
 from corral.system.tls import transport as tls_transport
+from corral.system.tls.handshakes import Handshakes
 from corral.system.tls.transport import TlsTransport, shake_hands
 from tests.support.certificates import client_context, write_pem
 
@@ -281,6 +286,86 @@ def test_a_reset_before_the_handshake_leaves_no_socket_open() -> None:
         asyncio.run(shake_hands(connected, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), 30))
     assert connected.fileno() == -1
     gc.collect()
+
+
+@pytest.mark.parametrize("sent", [b"", b"\x16\x03\x01\x00\x05hello", b"plain"], ids=["silent", "refused", "plain"])
+def test_a_port_that_closes_at_any_moment_leaves_no_socket_open(
+    run: Callable[[Coroutine[object, object, None]], None], sent: bytes
+) -> None:
+    contexts = SimpleNamespace(current=lambda: ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), revocation=None)
+    known: set[asyncio.BaseTransport] = set()
+
+    class Leaving(asyncio.Protocol):
+        def connection_made(self, transport: asyncio.BaseTransport) -> None:
+            self.transport = transport
+            known.add(transport)
+            asyncio.get_running_loop().call_soon(transport.close)
+
+        def connection_lost(self, exc: Exception | None) -> None:
+            known.remove(self.transport)
+
+    async def close_after(turns: int) -> None:
+        with socket.create_server(("127.0.0.1", 0)) as port, socket.create_connection(port.getsockname()) as client:
+            client.sendall(sent)
+            acceptor = Handshakes(contexts, Mock(), takes_plain_text=True).accept_from(port, Leaving)
+            await take_turns(turns)
+            acceptor.close()
+            await take_turns(10)
+
+    for turns in range(12):
+        run(close_after(turns))
+        assert not known
+    gc.collect()
+
+
+async def take_turns(count: int) -> None:
+    for _ in range(count):
+        await asyncio.sleep(0)
+
+
+def test_a_loop_may_end_before_the_client_has_left(
+    run: Callable[[Coroutine[object, object, None]], None], tmp_path: Path
+) -> None:
+    with ExitStack() as clients:
+
+        async def test() -> None:
+            served, client = await anext(connections(tmp_path, Echo))
+            clients.enter_context(client)
+            served.transport.close()
+
+        run(test())
+        gc.collect()
+
+
+def test_an_attempt_that_is_cancelled_as_its_handshake_ends_does_not_wait_for_the_server(
+    run: Callable[[Coroutine[object, object, None]], None], tmp_path: Path
+) -> None:
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.load_cert_chain(write_pem(tmp_path / "server.pem", "CN=server"))
+
+    class Cancelling(asyncio.Protocol):
+        def __init__(self) -> None:
+            self.attempt = asyncio.current_task()
+
+        def connection_made(self, transport: asyncio.BaseTransport) -> None:
+            self.attempt.cancel()
+
+    async def test() -> None:
+        attempt = asyncio.create_task(connect(Cancelling, *port.getsockname(), client_context(tmp_path), "localhost"))
+        silent.enter_context(await asyncio.to_thread(shake))
+        await asyncio.wait([attempt])
+        assert attempt.cancelled()
+
+    def shake() -> ssl.SSLSocket:
+        secured = context.wrap_socket(port.accept()[0], server_side=True, do_handshake_on_connect=False)
+        with suppress(OSError):  # The client may be gone before the end of it.
+            secured.do_handshake()
+        return secured
+
+    with socket.create_server(("127.0.0.1", 0)) as port, ExitStack() as silent:
+        port.settimeout(60)
+        run(test())
+        gc.collect()
 
 
 class Collecting(Echo):

@@ -22,6 +22,7 @@ from corral.jute.primitives import JuteError, Reader, write_boolean
 from corral.jute.records import ConnectRequest, ConnectResponse, GetSaslRequest, SetSaslResponse, WatcherEvent
 from corral.sasl.exchange import AuthenticationError
 from corral.system.net.address import is_ip_address
+from corral.system.net.dialing import connect
 from corral.system.net.preamble import Preamble, RefusedError
 
 if TYPE_CHECKING:
@@ -503,18 +504,15 @@ async def dial(
         TimeoutError: the server does not answer in time.
         AuthFailedError: a controller listener refuses the client.
     """
-    loop = asyncio.get_running_loop()
     out = bytearray(request.to_bytes())
     write_boolean(out, read_only)
     connection = Connection(owner, address, bytes(out), max_reply_bytes)
     try:
         async with asyncio.timeout(timeout):
-            where = (host, address.port)
-            name = address.host if ssl is not None else None
             if revocation is None and introduce is None:
-                await loop.create_connection(lambda: connection, *where, ssl=ssl, server_hostname=name)
+                await connect(lambda: connection, host, address.port, ssl, address.host)
             else:
-                _, preamble = await loop.create_connection(Preamble, *where, ssl=ssl, server_hostname=name)
+                _, preamble = await connect(Preamble, host, address.port, ssl, address.host)
                 await _begin(connection, preamble, revocation, introduce)
             response, server_is_read_only = await connection.welcome
     except BaseException:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from typing import TYPE_CHECKING, TypeVar
+from contextlib import suppress
+from typing import TYPE_CHECKING, TypeVar, cast
 
 if TYPE_CHECKING:
     import ssl
@@ -38,9 +39,7 @@ async def dial(
         share_s = (deadline - loop.time()) / (len(addresses) - tried)
         try:
             async with asyncio.timeout(share_s):
-                if tls is None:
-                    return await loop.create_connection(factory, place, port)
-                return await loop.create_connection(factory, place, port, ssl=tls, server_hostname=host)
+                return await connect(factory, place, port, tls, host)
         except OSError as error:
             errors.append(error)
     for kind in (TimeoutError, ConnectionRefusedError, OSError):
@@ -48,3 +47,37 @@ async def dial(
             if isinstance(failure, kind):
                 raise failure
     raise socket.gaierror(socket.EAI_NONAME, f"{host} has no address")
+
+
+async def connect(
+    factory: Callable[[], P], ip: str, port: int, tls: ssl.SSLContext | None, name: str
+) -> tuple[asyncio.Transport, P]:
+    """Connect to one address of the host ``name``. Raises OSError. If it is cancelled, nothing stays open."""
+    loop = asyncio.get_running_loop()
+    if tls is None:
+        return await loop.create_connection(factory, ip, port)
+    protocol = factory()
+    securing = _Securing(protocol)
+    try:
+        transport, _ = await loop.create_connection(lambda: securing, ip, port, ssl=tls, server_hostname=name)
+    except BaseException:
+        # After the handshake the loop closes in order, and would wait for the server even beyond its own end.
+        if securing.transport is not None:
+            with suppress(AttributeError):  # Python 3.11 cannot abort a transport that was closed twice.
+                securing.transport.abort()
+        raise
+    return transport, protocol
+
+
+class _Securing(asyncio.Protocol):
+    """Stands in for a protocol during the handshake, to learn the transport."""
+
+    def __init__(self, protocol: asyncio.BaseProtocol) -> None:
+        self._protocol = protocol
+        self.transport: asyncio.Transport | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        # uvloop's transports do not inherit from asyncio's.
+        self.transport = cast("asyncio.Transport", transport)
+        transport.set_protocol(self._protocol)
+        self._protocol.connection_made(transport)

@@ -11,6 +11,7 @@ import errno
 import logging
 import socket
 import ssl
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from corral.system.disk.open_files import is_reserved
@@ -95,7 +96,8 @@ class Acceptor:
         self._listening = listening
         self._factory = factory
         self._loop = asyncio.get_running_loop()
-        self._running: set[asyncio.Task[None]] = set()
+        self._running: dict[socket.socket, asyncio.Task[None]] = {}
+        """The connections that have no transport yet."""
         self._pause: asyncio.TimerHandle | None = None
         listening.setblocking(False)
         self._loop.add_reader(listening, self._accept)
@@ -108,11 +110,11 @@ class Acceptor:
             self._loop.remove_reader(self._listening)
 
     def close(self) -> None:
-        """Stop listening, and give up the handshakes that are not complete."""
+        """Stop listening, and and give up the handshakes that are not complete."""
         self.stop()
         self._listening.close()
-        for each in self._running:
-            each.cancel()
+        for task in self._running.values():
+            task.cancel()
 
     def _accept(self) -> None:
         for _ in range(_TURN):
@@ -131,11 +133,15 @@ class Acceptor:
                 continue
             connected.setblocking(False)
             task = self._loop.create_task(self._secure(connected, str(address[0]).removeprefix(_MAPPED)))
-            self._running.add(task)
-            task.add_done_callback(self._running.discard)
+            self._running[connected] = task
+            task.add_done_callback(partial(self._release, connected))
+
+    def _release(self, connected: socket.socket, _: asyncio.Task[None]) -> None:
+        """A task that is cancelled before it has begun cannot do this. After ``wrap_socket`` closing has no effect."""
+        if self._running.pop(connected, None) is not None:
+            connected.close()
 
     async def _secure(self, connected: socket.socket, host: str) -> None:
-        is_handed_over = False
         try:
             async with asyncio.timeout(self._handshakes.max_idle_s):
                 first = await self._first_byte(connected)
@@ -149,10 +155,11 @@ class Acceptor:
                 )
                 self._note_refusal(host, "it speaks plain text")
                 return
-            is_handed_over = True
             if is_secure:
                 await self._shake_hands(connected, host)
             else:
+                # If this call is cancelled, uvloop closes the connection without telling its protocol.
+                del self._running[connected]
                 await self._loop.connect_accepted_socket(self._factory, connected)
         except TimeoutError:
             log.debug("%s is disconnected: it was silent for too long after it connected", host)
@@ -165,9 +172,6 @@ class Acceptor:
             self._complain(f"{reason} {host}", "the TLS handshake with %s failed: %s", host, reason)
             if isinstance(error, ssl.SSLError):
                 self._note_refusal(host, reason)
-        finally:
-            if not is_handed_over:
-                connected.close()
 
     async def _shake_hands(self, connected: socket.socket, host: str) -> None:
         handshakes = self._handshakes

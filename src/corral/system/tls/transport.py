@@ -83,14 +83,13 @@ async def shake_hands(connected: socket.socket, context: ssl.SSLContext, limit_s
 
 async def _wait_until_left(refused: ssl.SSLSocket) -> None:
     """Give the client time to read why it is refused: if the connection ends too early, it may lose that."""
-    with suppress(OSError):
+    with refused, suppress(OSError):
         async with asyncio.timeout(_ALERT_S):
             refused.shutdown(socket.SHUT_WR)
             while True:
                 await _ready(refused, asyncio.get_running_loop().add_reader, asyncio.get_running_loop().remove_reader)
                 if not refused.recv(_READ_BYTES):
                     break
-    refused.close()
 
 
 async def _ready(waiting: socket.socket, add: Callable[..., None], remove: Callable[..., object]) -> None:
@@ -143,6 +142,7 @@ class TlsTransport(asyncio.Transport):
         self._is_closing = False
         self._is_lost = False
         self._farewell: asyncio.TimerHandle | None = None
+        self._close_socket: Callable[[], object] = secured.close
         self.set_protocol(protocol)
         protocol.connection_made(self)
         if not self._is_closing:
@@ -429,6 +429,8 @@ class TlsTransport(asyncio.Transport):
         self.pause_reading()
         self._is_closing = True
         self._farewell = self._loop.call_later(self._farewell_s, self._lose, None)
+        # The loop may end before the client agrees.
+        self._close_socket = weakref.finalize(self, self._secured.close)
         if not self._queue:
             self._say_goodbye()
 
@@ -476,7 +478,7 @@ class TlsTransport(asyncio.Transport):
         try:
             self._protocol.connection_lost(error)
         finally:
-            self._secured.close()
+            self._close_socket()
             # OpenSSL's 30 KB must not wait for a full garbage collection, which does not count such memory.
             self._engine = self._read_pending = None
             self._has_pending = bool

@@ -13,6 +13,7 @@ from corral.client import Client, connect
 from corral.jute.ops import SYNC_CONNECTED, OpCode, Xid
 from corral.jute.primitives import Reader, write_boolean, write_buffer, write_int, write_text
 from corral.jute.records import ConnectRequest, ConnectResponse, Stat, WatcherEvent
+from corral.system.net.listeners import stop_accepting
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
@@ -209,11 +210,15 @@ class Peer:
     async def stop(self) -> None:
         """Break all connections, and let nobody in any more."""
         assert self._server is not None
-        self._server.close()
-        for writer in self._open:
-            writer.transport.abort()
+        stop_accepting(self._server)
         for task in self._tasks:
             task.cancel()
+        # A connection that is being accepted gets its transport in the first turn, and is known after the third.
+        for _ in range(4):
+            for writer in self._open:
+                writer.transport.abort()
+            await asyncio.sleep(0)
+            self._server.close()
 
     @property
     def address(self) -> str:

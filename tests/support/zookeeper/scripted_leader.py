@@ -12,6 +12,7 @@ from corral.jute.ops import OpCode
 from corral.jute.records import Acl, CreateTxn, Id
 from corral.system.disk.filesystem import REAL, FileSystem
 from corral.system.host import Machine
+from corral.system.net.listeners import stop_accepting
 from corral.zookeeper.quorum.election.algorithm import Elected
 from corral.zookeeper.quorum.election.vote import Role, Vote
 from corral.zookeeper.quorum.packet_stream import PacketStream
@@ -202,6 +203,8 @@ async def scripted_leader(
             await leader.start()
             yield leader
         finally:
+            stop_accepting(listener)
+            await asyncio.sleep(0)
             listener.close()
             await leader.peer.stop()
             for _ in range(3):

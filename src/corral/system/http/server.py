@@ -93,11 +93,13 @@ class HttpServer:
         self._handler = handler
         self._idle_s = idle_s
         self._listener: Listener | None = None
-        self._connections: set[asyncio.Task[None]] = set()
+        self._connections: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
+        self._is_stopped = False
 
     async def start(self, machine: Machine, host: str | None, port: int) -> None:
         """Listen. Raises OSError."""
         self._guard = HttpGuard(host, self._policy)
+        self._is_stopped = False
         self._listener = listener = await listen(machine, host, port)
         self.port = listener.port
         loop = asyncio.get_running_loop()
@@ -109,13 +111,13 @@ class HttpServer:
         await listener.serve(connect, self._handshakes)
 
     def _connected(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        if len(self._connections) >= _CONNECTIONS_MAX:
+        if self._is_stopped or len(self._connections) >= _CONNECTIONS_MAX:
             writer.transport.abort()
             return
         connection = _Connection(self._guarded, reader, writer, self._idle_s, self._guarded_body_limit)
         task = asyncio.get_running_loop().create_task(connection.serve())
-        self._connections.add(task)
-        task.add_done_callback(self._connections.discard)
+        self._connections[task] = writer
+        task.add_done_callback(self._connections.pop)
 
     def _refusal(self, request: HttpRequest) -> str | None:
         return self._guard.refusal(request.method, request.path, request.headers, request.peer)
@@ -131,10 +133,13 @@ class HttpServer:
 
     async def stop(self) -> None:
         """Close the port and all connections."""
+        self._is_stopped = True
         if self._listener is not None:
             await close_listeners([self._listener])
-        for connection in self._connections:
-            connection.cancel()
+        for task, writer in self._connections.items():
+            # The task may not have begun, and its orderly close would wait for the client.
+            writer.transport.abort()
+            task.cancel()
         if self._connections:
             await asyncio.wait(self._connections)
 

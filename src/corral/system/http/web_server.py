@@ -14,10 +14,11 @@ from starlette.responses import JSONResponse
 
 from corral.system.host import Machine
 from corral.system.http.guard import HostPolicy, HttpGuard
-from corral.system.net.listeners import listen
+from corral.system.net.listeners import listen, stop_accepting
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
+    import socket
     from collections.abc import Iterator
     from pathlib import Path
 
@@ -33,6 +34,12 @@ class _Server(uvicorn.Server):
     @contextlib.contextmanager
     def capture_signals(self) -> Iterator[None]:
         yield
+
+    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
+        for server in self.servers:
+            stop_accepting(server)
+        await asyncio.sleep(0)
+        await super().shutdown(sockets)
 
 
 class WebServer:

@@ -64,11 +64,8 @@ class Listener:
         """Take no connection from the kernel any more, but let asyncio finish what it has begun to accept."""
         for acceptor in self._acceptors:
             acceptor.stop()
-        loop = asyncio.get_running_loop()
-        if isinstance(loop, asyncio.SelectorEventLoop):
-            for server in self._servers:
-                for listening in server.sockets:
-                    loop.remove_reader(listening)
+        for server in self._servers:
+            stop_accepting(server)
 
     def close_now(self) -> None:
         """Stop listening when the program ends anyway: a connection that is being accepted may get no answer."""
@@ -84,6 +81,14 @@ class Listener:
         """Wait until all connections are closed that came here."""
         for server in self._servers:
             await server.wait_closed()
+
+
+def stop_accepting(server: asyncio.Server) -> None:
+    """To be called one iteration of the loop before the server is closed; see :func:`close_listeners`."""
+    loop = asyncio.get_running_loop()
+    if isinstance(loop, asyncio.SelectorEventLoop):
+        for listening in server.sockets:
+            loop.remove_reader(listening)
 
 
 async def close_listeners(listeners: Sequence[Listener]) -> None:

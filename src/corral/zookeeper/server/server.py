@@ -412,7 +412,11 @@ class Server:
             timer.cancel()
         for connection in list(self.connections):
             connection.abort()
-        self.soon(self._shut_down)
+        if self.admin_ports is None:
+            self.soon(self._shut_down)
+        else:
+            self._ending = self._loop.create_task(self.admin_ports.stop())
+            self._ending.add_done_callback(lambda _: self._shut_down())
 
     # Timers
 

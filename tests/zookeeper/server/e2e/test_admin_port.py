@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+import socket
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import pytest
@@ -76,6 +78,25 @@ def test_a_member_without_a_leader_lives_but_is_not_ready(tmp_path: Path) -> Non
             assert json.loads((await get(port, "/commands/zabstate"))[1])["zabstate"] == "election"
         finally:
             await member.stop()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("turns", range(6))
+def test_a_crash_closes_the_port_and_a_connection_that_is_arriving(tmp_path: Path, turns: int) -> None:
+    async def main() -> None:
+        server = make_program(from_properties(settings(tmp_path)))
+        await server.start()
+        assert server.admin_ports is not None
+        with socket.create_connection(("127.0.0.1", server.admin_ports.ports[0])) as client:
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            server.crash()
+            await server.stopped.wait()
+            assert not server.admin_ports.ports
+            client.settimeout(60)
+            with suppress(ConnectionResetError):
+                assert await asyncio.to_thread(client.recv, 1) == b""
 
     asyncio.run(main())
 

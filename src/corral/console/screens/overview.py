@@ -36,14 +36,14 @@ async def _show(call: Call) -> object:
         parts["topics"] = lambda: _topics(cluster.brokers, history_of(call, "throughput").latest("topics"))
         parts["groups"] = lambda: _groups(cluster.brokers)
     names = [name for name in parts if call.parameter("part", name) == name]
-    responses = await asyncio.gather(*(_response_or_error(parts[name]()) for name in names))
+    responses = await asyncio.gather(*(_response_or_error(parts[name]) for name in names))
     return dict(zip(names, responses, strict=True))
 
 
-async def _response_or_error(part: Awaitable[Any]) -> Any:
+async def _response_or_error(part: Callable[[], Awaitable[Any]]) -> Any:
     """One part that does not answer must not hide the others."""
     try:
-        return await part
+        return await part()
     except (ClientError, ConsoleError) as error:
         return {"error": str(error)}
 

@@ -175,6 +175,8 @@ class Learning:
                     await security.logins.log_in(self._stream, self._stream.write, address.host)
                 except OSError as error:
                     log.debug("leader %d at %s:%d: %s", self.leader, address.host, address.quorum_port, error)
+                    if hasattr(self, "_stream"):
+                        self._stream.abort()
                     continue
                 return
             if loop.time() > give_up_at:

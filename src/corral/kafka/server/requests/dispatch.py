@@ -109,7 +109,7 @@ class Dispatcher:
         self._request_times = request_times
         self._throttling = throttling
         self._table = table
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: dict[asyncio.Task[None], Awaitable[None]] = {}
         self._huge = asyncio.Semaphore(_HUGE_AT_ONCE)
         self.produce_run = bind_produce_run(produce_context)
         self.try_fetch = bind_try_fetch(fetch_context)
@@ -265,8 +265,14 @@ class Dispatcher:
                 responder.fail(error)
 
         task = asyncio.ensure_future(run())
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks[task] = work
+        task.add_done_callback(self._ended)
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        work = self._tasks.pop(task)
+        if task.cancelled() and asyncio.iscoroutine(work):
+            # A task that is cancelled before it has begun never awaits its work.
+            work.close()
 
     def _refuse_version(self, answer: PendingResponse, correlation_id: int) -> None:
         """Answer an unknown version of ApiVersions in version 0, so that the client can choose another one."""

@@ -94,6 +94,8 @@ class ElectionLinks:
         """Connections that have not sent an id yet, the oldest first."""
         self._outsiders: dict[int, None] = {}
         """Connected servers that are not members, the oldest first."""
+        self._greetings: dict[int, asyncio.StreamWriter] = {}
+        """The last connection that only made a server notice this one. With TLS its close waits for that server."""
         self._next_anonymous = -1
         self._is_closed = False
 
@@ -125,7 +127,7 @@ class ElectionLinks:
         """Close everything, and wait until no task runs any more."""
         self._is_closed = True
         await self.listen_no_more()
-        for writer in list(self._links.values()):
+        for writer in [*self._links.values(), *self._greetings.values()]:
             writer.transport.abort()
         for task in self._tasks:
             task.cancel()
@@ -198,6 +200,7 @@ class ElectionLinks:
                     raise
                 if to > self.me:
                     # The server with the larger id connects; this connection only made it notice.
+                    self._greetings[to] = writer
                     await _finish(writer)
                     return
                 self._adopt(to, reader, writer)
@@ -327,7 +330,9 @@ async def _finish(writer: asyncio.StreamWriter) -> None:
     except OSError as error:
         log.debug("a peer closed the connection while it was greeted: %s", error)
     finally:
-        writer.close()
+        # Python 3.11 cannot abort a TLS transport that was closed twice.
+        if not writer.is_closing():
+            writer.close()
 
 
 async def _read_hello(reader: asyncio.StreamReader) -> tuple[int, list[PeerAddress]]:

@@ -24,7 +24,7 @@ from corral.mysql.source.log_identity import _creation_time
 from corral.mysql.source.start_position import read_position
 from corral.mysql.verify.comparison import compare
 from corral.testing import Broker
-from tests.support.interop.databases import Database
+from tests.support.interop.databases import PASSWORD, Database
 from tests.support.interop.replicated import LIMIT_S, Task, address, difference
 from tests.support.kafka.random_cluster import delete_records
 from tests.support.waiting import wait_until
@@ -489,10 +489,23 @@ def test_names_tell_the_rename_of_a_temporary_table(mariadb, mysql, caplog):
         "RENAME TABLE a1 TO a2, b TO b1",
         "DROP TABLE a2",
         "ALTER TABLE b1 RENAME b",
+        create("e"),
+        "RENAME TABLE e TO e1",
+        "CREATE VIEW e AS SELECT * FROM e1",
+        create("f"),
+        # The user of the task does not see the new name.
+        "RENAME TABLE f TO unseen",
+        f"CREATE USER names IDENTIFIED BY '{PASSWORD}'",
+        "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO names",
+        *(f"GRANT SELECT ON {name} TO names" for name in ("a", "b", "c", "d", "e", "e1")),
     )
+    settings = task.settings
+    task.settings = replace(settings, source=replace(settings.source, user="names"))
     with task:
         task.catch_up()
     assert "is copied" not in caplog.text
+    task.settings = settings
+    mariadb.run(use, "DROP TABLE e1, unseen")
     hide = "CREATE TEMPORARY TABLE {} (id INT)".format
     mariadb.run(use, hide("c"), "RENAME TABLE c TO c1", hide("d"), "RENAME TABLE d TO d1")
     mariadb.run(use, "DROP TABLE d")

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+import pymysql
+from pymysql.constants import ER
+
 from corral.mysql.schema.changes import Action
 from corral.mysql.servers import quoted
 from corral.mysql.source.later_changes import LaterTables
@@ -96,9 +99,21 @@ class TemporaryTables:
         """Whether the source has a name that a real rename would have freed, or lacks one that it would have taken."""
         # Old and new names take turns, so the last name is a new one.
         is_expected = rename.tables[::-1].index(name) % 2 == 0
-        if (self._source.schema(name) is not None) == is_expected:
-            return False
-        return not (self._later.may_remove if is_expected else self._later.may_create)(name, position)
+        schema = self._source.schema(name)
+        if is_expected:
+            return schema is None and not self._is_denied(name) and not self._later.may_remove(name, position)
+        # A view often takes the old name of a table.
+        return schema is not None and schema.is_table and not self._later.may_create(name, position)
+
+    def _is_denied(self, name: TableName) -> bool:
+        """Whether the user would not see a table with this name. A grant does not follow a rename."""
+        try:
+            self._source.query(f"SELECT 1 FROM {quoted(*name)} LIMIT 0")
+        except pymysql.MySQLError as error:
+            if error.args[0] not in (ER.TABLEACCESS_DENIED_ERROR, ER.NO_SUCH_TABLE, ER.BAD_DB_ERROR, ER.VIEW_INVALID):
+                raise
+            return bool(error.args[0] == ER.TABLEACCESS_DENIED_ERROR)
+        return False
 
     def _replace(self, old: list[TableName], new: list[TableName], event: Query) -> None:
         kept = set(self.stored).difference(_key(name, event) for name in old)

@@ -114,6 +114,9 @@ class Cascades:
 
         While the rename was ahead of the task, the source's keys had other names and could not be compared.
         """
+        if self._source.variable("innodb_native_foreign_keys") == "OFF":
+            # The log has the cascades, so the target needs no keys.
+            return
         keys = self._source.foreign_keys(self._selection).keys
         children = sorted({key.child for key in keys if key.child in names or key.parent in names})
         self._ignore_later_keys(self._without_key(children), Position(file, offset, ""), is_at_rename=True)

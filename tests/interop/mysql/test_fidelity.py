@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import pymysql
 import pytest
 
+from corral.cli.replicator.verify import verify_task
 from corral.mysql.checks.task import check_task
 from corral.mysql.errors import ReplacedError, ReplicationError
 from corral.mysql.schema.selection import TableName
@@ -400,9 +401,56 @@ def test_a_repair_exchanges_unique_values(shop: Shop) -> None:
         shop.run("ALTER TABLE t ADD n INT AS (id)")
         task.catch_up()
         shop.at_target("ALTER TABLE @@.t MODIFY n INT AS (0)")
-        (result,) = compare(task.settings, 0, lambda *_: None)
-        with closing(Repair(task.settings, 3)) as repair, pytest.raises(ReplicationError, match="generated columns"):
-            repair.correct(result)
+        assert verify_task(task.settings, patience=3, repair=True, yes=True) == [f"{shop.name}.t"]
+
+
+def test_a_repair_finds_rows_by_the_key_of_the_source(shop: Shop) -> None:
+    shop.run(
+        *(f"CREATE TABLE {name} (id VARCHAR(9) PRIMARY KEY, v INT NOT NULL)" for name in ("cased", "latin", "wide")),
+        *(f"INSERT INTO {name} VALUES ('ü', 1), ('b', 2), ('c', 3)" for name in ("cased", "latin", "wide")),
+    )
+    with shop.task() as task:
+        task.catch_up()
+        shop.at_target(
+            "USE @@",
+            "ALTER TABLE cased MODIFY id VARCHAR(9) COLLATE utf8mb4_bin",
+            "INSERT INTO cased VALUES ('B', 2)",
+            "UPDATE cased SET id = 'C' WHERE id = 'c'",
+            "ALTER TABLE latin MODIFY id VARCHAR(9) CHARSET latin1",
+            "INSERT INTO latin VALUES ('Ã¼', 1)",
+            "ALTER TABLE wide DROP PRIMARY KEY, ADD PRIMARY KEY (id, v)",
+            "INSERT INTO wide VALUES ('b', 0)",
+            "UPDATE wide SET v = 0 WHERE id = 'c'",
+        )
+        results = list(compare(task.settings, 0, lambda *_: None))
+        assert (results[2].changed, results[2].added) == (["`id` = _utf8mb4 X'62'", "`id` = _utf8mb4 X'63'"], [])
+        with closing(Repair(task.settings, LIMIT_S)) as repair:
+            assert all(list(map(repair.correct, results)))
+    for name in ("cased", "latin", "wide"):
+        assert shop.at_target(f"SELECT * FROM @@.{name} ORDER BY v") == (("ü", 1), ("b", 2), ("c", 3))
+    # The source has lost a table, and the task has not followed. A table of the target's own is no difference.
+    shop.run("DROP TABLE wide")
+    shop.at_target("CREATE TABLE @@.own (id INT)")
+    assert verify_task(task.settings, patience=0, repair=False, yes=False) == [f"{shop.name}.wide"]
+
+
+def test_the_comparison_tells_what_it_cannot_compare(shop: Shop) -> None:
+    shop.at_target("CREATE DATABASE @@")
+    for ours, theirs, values, problem in (
+        ("ENUM('a', 'b')", "INT", ("'b'", "2"), "is int at the target"),
+        ("VARCHAR(9) CHARSET sjis", "VARCHAR(9)", ("X'8540'", "'?'"), "Unicode lacks"),
+        ("VARCHAR(9) CHARSET sjis", "VARCHAR(9) CHARSET utf16", ("'?ア'", "'?ア'"), "None"),
+        ("INT", "VARCHAR(9)", ("1", "1"), "is text at the target"),
+    ):
+        for run, column, value in zip((shop.run, shop.at_target), (ours, theirs), values, strict=True):
+            run(f"CREATE OR REPLACE TABLE @@.t (id {column} PRIMARY KEY)", f"INSERT INTO @@.t VALUES ({value})")
+        (result,) = compare(shop.task().settings, 0, lambda *_: None)
+        assert problem in str(result.problem)
+        assert result.is_same == (problem == "None")
+    shop.run("CREATE OR REPLACE TABLE t (mail INT NOT NULL UNIQUE, v INT) SELECT 1 AS mail, 2 AS v")
+    shop.at_target("CREATE OR REPLACE TABLE @@.t SELECT 0 AS mail, 2 AS v")
+    (result,) = compare(shop.task(hidden=(f"{shop.name}.t.mail",)).settings, 0, lambda *_: None)
+    assert result.is_same
 
 
 def test_a_cascade_needs_the_key_at_the_target(shop: Shop) -> None:

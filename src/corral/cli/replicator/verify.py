@@ -15,7 +15,7 @@ from corral.cli.output import report_errors
 from corral.cli.replicator.tasks_file import read_tasks
 from corral.mysql.errors import ReplicationError
 from corral.mysql.settings import read_task
-from corral.mysql.verify.comparison import compare
+from corral.mysql.verify.comparison import compare, compare_again
 from corral.mysql.verify.repair import Repair
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ def verify_task(settings: TaskSettings, *, patience: float, repair: bool, yes: b
     """Compare the tables of a task, and say what differs. Returns the tables that still differ at the end."""
     if settings.writes_records or settings.source_topics is not None:
         raise click.ClickException(f"{settings.name} is not compared, because only two databases can be")
-    different = []
+    different, repaired = [], []
     with report_errors(ReplicationError), _report_server_errors(settings.name):
         for result in compare(settings, patience, _show_progress):
             _show(settings.name, result)
@@ -73,10 +73,15 @@ def verify_task(settings: TaskSettings, *, patience: float, repair: bool, yes: b
             if repair and count:
                 if not yes:
                     click.confirm(f"Give {count} rows of the target the values of the source?", abort=True)
-                is_same = _repair(settings, patience, result, count)
-            else:
-                is_same = result.is_same
-            if not is_same:
+                if _repair(settings, patience, result, count):
+                    repaired.append(result.name)
+                    continue
+            if not result.is_same:
+                different.append(str(result.name))
+        for result in compare_again(settings, repaired, patience) if repaired else ():
+            if not result.is_same and str(result.name) not in different:
+                _show(settings.name, result)
+                click.echo("  it differs after the repair: check the target's types, keys and generated columns")
                 different.append(str(result.name))
     return different
 

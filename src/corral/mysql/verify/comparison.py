@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import math
 import time
+from contextlib import closing
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from functools import partial
@@ -16,13 +17,14 @@ from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.selection import Selection
 from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.servers import quoted
+from corral.mysql.sinks.database.checkpoints import read_complete_tables
 from corral.mysql.source.database import Source
 from corral.mysql.source.json_types import JsonTypes, can_list_types
 from corral.mysql.source.sorting import with_room_to_sort
 from corral.mysql.verify.wider_types import find_normalizers, normalized
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Callable, Iterable, Iterator, Mapping
 
     from corral.mysql.schema.selection import TableName
     from corral.mysql.schema.tables import TableSchema
@@ -86,9 +88,39 @@ def compare(
             )
         for name in names:
             yield _Comparison(source, target, settings, name, report).run(patience_s)
+        limit = time.monotonic() + patience_s
+        # A DROP TABLE may be on the way.
+        while (left := _without_source(source, target, settings)) and time.monotonic() < limit:
+            time.sleep(0.5)
+        for name in left:
+            yield TableResult(name, problem=f"the task has copied it, but {settings.source} sees no such table")
     finally:
         source.close()
         target.close()
+
+
+def compare_again(settings: TaskSettings, names: Iterable[TableName], patience_s: float) -> Iterator[TableResult]:
+    """Compare repaired tables, and those that share their copies.
+
+    The target may compute or round a value, or take two keys of the source for the same.
+    """
+    with closing(Source(settings.source)) as source, closing(Source(settings.target)) as target:
+        affected = [each for name in names for each in (name, *source.sharing(settings.selection, name))]
+        for name in dict.fromkeys(affected):
+            yield _Comparison(source, target, settings, name, lambda *_: None).run(patience_s)
+
+
+def _without_source(source: Source, target: Source, settings: TaskSettings) -> list[TableName]:
+    """The copies whose tables the source has lost, or hides from the user. Other tables of the target are people's."""
+    selection = settings.selection
+    names = set(source.tables(selection))
+    return [
+        name
+        for name in read_complete_tables(target.query, settings.name)
+        if selection.has(name)
+        and names.isdisjoint(selection.sources(selection.target(name)))
+        and target.schema(selection.target(name)) is not None
+    ]
 
 
 def _read_document(text: str | bytes, *, has_types: bool, is_written: bool) -> list[Any]:
@@ -108,6 +140,10 @@ def _read_document(text: str | bytes, *, has_types: bool, is_written: bool) -> l
 
 def _is_negative_zero(value: Any) -> bool:
     return isinstance(value, float) and not value and math.copysign(1, value) < 0
+
+
+class _NotComparableError(Exception):
+    """Equal results would not prove that two tables are the same."""
 
 
 class _Side:
@@ -170,6 +206,13 @@ class _Side:
             rows = [(*row, [at for at, value in enumerate(row) if _is_negative_zero(value)]) for row in rows]
         return rows
 
+    def read_by_key(self, condition: str) -> dict[str, list[tuple[Any, ...]]]:
+        """Rows by the condition for their key. A target with another key can have several rows for one."""
+        found: dict[str, list[tuple[Any, ...]]] = {}
+        for row in self.read(condition):
+            found.setdefault(with_other_names(self._keys.is_row(row), self._old_names), []).append(row)
+        return found
+
     def _with_documents(self, row: tuple[Any, ...]) -> tuple[Any, ...]:
         read = partial(_read_document, has_types=self._types is not None)
         return tuple(
@@ -180,28 +223,33 @@ class _Side:
         )
 
     def _in_utf8(self, row: tuple[Any, ...]) -> tuple[Any, ...]:
-        decode = self._server.charsets.decode
         return tuple(
-            decode(value, self._converted[name]).encode() if value is not None and name in self._converted else value
+            self._as_utf8(name, value) if value is not None and name in self._converted else value
             for name, value in self.reader.named(row).items()
         )
 
+    def _as_utf8(self, column: str, value: bytes) -> bytes:
+        text = self._server.charsets.decode(value, self._converted[column])
+        if text.count("?") > value.count(b"?"):
+            raise _NotComparableError(
+                f"the column {column} has a character that Unicode lacks, and another character set on the other side"
+            )
+        return text.encode()
+
     def _where(self, condition: str) -> str:
         return self._selection.restricted(self._schema.name, with_other_names(condition, self._names))
-
-    def is_row(self, row: tuple[Any, ...]) -> str:
-        """The condition that only this row fulfils."""
-        return with_other_names(self._keys.is_row(row), self._old_names)
 
     def sum(self, condition: str) -> tuple[int, int]:
         """The number of rows, and a checksum that does not depend on their order."""
         columns = []
         for column in self._schema.columns:
             name = quoted(column.name)
-            if column.name in self._converted:
-                name = f"CONVERT({name} USING utf8mb4)"
             text = self._exact.get(column.kind, "{}").format(name)
-            columns.append(f"IFNULL({text}, 'NULL')")
+            if column.name in self._converted:
+                # A character that Unicode lacks becomes a question mark.
+                text = f"CONCAT(SHA2(CONVERT({name} USING utf8mb4), 256), CHAR_LENGTH(REPLACE({name}, '?', '')))"
+            # Functions give NULL for a result above max_allowed_packet. Then the sums must differ.
+            columns.append(f"IFNULL({text}, IF({name} IS NULL, 'NULL', RAND()))")
         columns += [f"IFNULL({each}, 'NULL')" for each in (self._types.expressions if self._types else ())]
         digest = f"CONV(LEFT(SHA2(CONCAT_WS(',', {', '.join(columns)}), 256), 16), 16, 10)"
         rows = self._server.query(
@@ -231,6 +279,12 @@ class _Comparison:
         """The other tables of the source that have rows in the same table of the target."""
 
     def run(self, patience_s: float) -> TableResult:
+        try:
+            return self._compare(patience_s)
+        except _NotComparableError as error:
+            return TableResult(self._result.name, problem=str(error))
+
+    def _compare(self, patience_s: float) -> TableResult:
         result = self._result
         first = self._servers[0].schema(result.name)
         second = self._servers[1].schema(self._selection.target(result.name))
@@ -254,17 +308,29 @@ class _Comparison:
                 compares_generated or not column.is_generated or column.depends_on_time_zone or column.name in first.key
             )
         ]
+        # Rows are named by the key of the source. The target may have another one.
+        key = first.key if second.key and hidden.isdisjoint(first.key) else ()
         first, second = (
             replace(schema, columns=tuple(replace(schema.columns[index], is_generated=False) for index in shown))
-            for schema in (first, second)
+            for schema in (
+                replace(first, key=key),
+                replace(second, key=tuple(names.get(name.lower(), name) for name in key)),
+            )
         )
         for ours, theirs in zip(first.columns, second.columns, strict=True):
+            if ours.name in key and theirs.kind is Kind.STRING and ours.kind is not Kind.STRING:
+                # MySQL compares text with a number as two DOUBLEs, so a repair would meet other rows.
+                result.problem = f"its rows cannot be compared, because the key {ours.name} is text at the target"
+                return result
             if ours.binary_size and theirs.charset:
                 # Its bytes would be compared, and equal ones are not its text.
                 result.problem = f"the column {ours.name} is text at the target: use BINARY({ours.binary_size})"
                 return result
             # Rows are compared by the numbers of their members.
-            if ours.kind in (Kind.ENUM, Kind.SET) and ours.kind is theirs.kind:
+            if {ours.kind, theirs.kind} & {Kind.ENUM, Kind.SET}:
+                if ours.kind is not theirs.kind:
+                    result.problem = f"the column {ours.name} is {theirs.data_type} at the target, not {ours.data_type}"
+                    return result
                 members = self._servers[0].members(first.name, ours)
                 if members != self._servers[1].members(second.name, theirs)[: len(members)]:
                     result.problem = f"the column {ours.name} has other members at the target"
@@ -294,8 +360,7 @@ class _Comparison:
         )
         sides = (own, side(self._servers[1], second, names, *at_target))
         # A row with NULL in its key would be in no range of keys.
-        keys = [theirs for ours, theirs in zip(first.columns, second.columns, strict=True) if ours.name in first.key]
-        if first.key and second.key and not any(column.is_nullable for column in keys):
+        if key and not any(column.is_nullable for column in second.columns if column.name in second.key):
             self._compare_ranges(sides, patience_s, reads_all=has_types and not sums_have_types)
         elif documents and not sums_have_types:
             result.problem = "it has no key by which rows with JSON could be compared on both sides"
@@ -309,11 +374,11 @@ class _Comparison:
         others = [side.sum(where) for side in self._sharing]
         return [own, (count - sum(each[0] for each in others), total - sum(each[1] for each in others))]
 
-    def _read(self, sides: tuple[_Side, _Side], where: str) -> list[dict[str, tuple[Any, ...]]]:
+    def _read(self, sides: tuple[_Side, _Side], where: str) -> list[dict[str, list[tuple[Any, ...]]]]:
         """The rows of both sides by their keys, as in :meth:`_sums`."""
-        own, copied = ({side.is_row(row): row for row in side.read(where)} for side in sides)
-        others = {side.is_row(row) for side in self._sharing for row in side.read(where)}
-        return [own, {key: row for key, row in copied.items() if key in own or key not in others}]
+        own, copied = (side.read_by_key(where) for side in sides)
+        others = {key for side in self._sharing for key in side.read_by_key(where)}
+        return [own, {key: rows for key, rows in copied.items() if key in own or key not in others}]
 
     def _compare_whole(self, sides: tuple[_Side, _Side], patience_s: float) -> None:
         """Compare a table without a key, of which no single row can be looked at again."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import glob
 import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
@@ -11,10 +10,11 @@ import pymysql
 
 from corral.mysql.errors import ConflictError, ReplicationError
 from corral.mysql.schema.statement_tokens import with_other_names
+from corral.mysql.servers import quoted
+from corral.mysql.sinks.database.row_statements import RowStatement
 from corral.mysql.sinks.database.target import Target
 from corral.mysql.source.database import Source
 from corral.mysql.source.json_types import JsonTypes
-from corral.mysql.verify.comparison import compare
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -80,25 +80,7 @@ class Repair:
                 # Another row that differs may have its value in a unique key. They are replaced together.
                 self._target.roll_back()
                 colliding[condition] = rows
-        count += self._correct_rows(result, reader, colliding) if colliding else 0
-        if count == len(wanted) and any(column.is_generated for column in schema.columns):
-            self._check_generated(result)
-        return count
-
-    def _check_generated(self, result: TableResult) -> None:
-        """Raises ReplicationError if corrected rows still differ: the target computes generated values itself."""
-        selection = self._settings.selection
-        names = (result.name, *self._source.sharing(selection, result.name))
-        settings = replace(
-            self._settings, selection=replace(selection, include=tuple(glob.escape(str(each)) for each in names))
-        )
-        corrected = {*result.changed, *result.missing}
-        for again in compare(settings, self._patience_s, lambda *_: None):
-            if again.name == result.name and not corrected.isdisjoint(again.changed):
-                raise ReplicationError(
-                    f"rows of {result.name} differ after the repair: give its generated columns the source's"
-                    " expressions at the target"
-                )
+        return count + (self._correct_rows(result, reader, colliding) if colliding else 0)
 
     def _read(self, result: TableResult, reader: TableReader, condition: str) -> list[Any]:
         where = self._settings.selection.restricted(result.name, condition)
@@ -139,17 +121,25 @@ class Repair:
         writer = target.writer(reader.table, name)
         target.begin_rows()
         names = self._settings.selection.column_names(result.name)
-        current = {each: target.read_locked(writer, with_other_names(each, names)) for each in wanted}
+        # The source may find 'a' by 'A', while the target's collation tells them apart.
+        where = {
+            each: with_other_names(" OR ".join(dict.fromkeys([each, *map(reader.is_row, rows)])), names)
+            for each, rows in wanted.items()
+        }
+        current = {each: target.read_locked(writer, where[each]) for each in wanted}
         # From here on the task cannot change the rows. What the source does to them later comes after this.
         due = [each for each, rows in wanted.items() if self._read(result, reader, each) == rows]
         # MySQL leaves out an UPDATE of JSON to an equal value, such as from 1.5 to 1.50.
         has_json = self._types is not None and bool(self._types.columns)
-        replaced = [each for each in due if has_json or len(wanted) > 1 or not (wanted[each] and current[each])]
-        for each in replaced:
-            for row in current[each]:
-                target.run_alone(writer.delete_by_key(row))
-        for each in due:
-            for row in wanted[each]:
-                target.run_alone(writer.insert([row]) if each in replaced else writer.overwrite(row, row))
+        # Not by the key of the target: it may be another one, or have another character set.
+        if len(wanted) == 1 and not has_json and all(len(wanted[each]) == len(current[each]) == 1 for each in due):
+            for each in due:
+                (row,) = wanted[each]
+                target.run_alone(replace(writer.overwrite(row, row), rows=[where[each].encode()]))
+        else:
+            for each in due:
+                target.run_alone(RowStatement(f"DELETE FROM {quoted(*name)} WHERE ".encode(), [where[each].encode()]))
+            for row in {reader.is_row(row): row for each in due for row in wanted[each]}.values():
+                target.run_alone(writer.insert([row]))
         target.commit_rows()
         return len(due)

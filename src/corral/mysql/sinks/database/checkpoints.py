@@ -10,6 +10,7 @@ from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
+from pymysql.constants import ER
 
 from corral.mysql.binlog.positions import Position
 from corral.mysql.errors import ReplacedError, check_version
@@ -19,7 +20,7 @@ from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.source.snapshot import Phase, TableState
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
     from pymysql.connections import Connection
 
@@ -89,6 +90,18 @@ class PendingChange:
     """What the tables looked like before."""
     statement: str = ""
     """What is run. Whoever reads the log of the target learns from it that the change was not made there first."""
+
+
+def read_complete_tables(run: Callable[[str], Any], task: str) -> list[TableName]:
+    """The tables of the source that a task has at the target; none if it has not begun, or the user may not know."""
+    where = f"task = {text_literal(task)} AND state = {text_literal(Phase.DONE.value)}"
+    try:
+        rows = run(f"SELECT source_schema, source_table FROM {_COPIES} WHERE {where} ORDER BY 1, 2")
+    except pymysql.MySQLError as error:
+        if error.args[0] not in (ER.BAD_DB_ERROR, ER.NO_SUCH_TABLE, ER.TABLEACCESS_DENIED_ERROR):
+            raise
+        return []
+    return [TableName(schema.decode(), table.decode()) for schema, table in rows]
 
 
 class CheckpointStore:

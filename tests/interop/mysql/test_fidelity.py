@@ -453,6 +453,19 @@ def test_the_comparison_tells_what_it_cannot_compare(shop: Shop) -> None:
     assert result.is_same
 
 
+def test_the_comparison_sees_values_above_max_allowed_packet(shop: Shop) -> None:
+    create = "CREATE TABLE @@.t (id INT PRIMARY KEY) SELECT 1 AS id, ST_GeomFromText('LINESTRING({}{} 1)') AS g".format
+    shop.run(create("1 1," * 5000, 1))
+    shop.at_target("CREATE DATABASE @@", create("1 1," * 5000, 2))
+    try:
+        for server in (shop.source, shop.target):
+            server.run("SET GLOBAL max_allowed_packet = 65536")
+        assert [each.changed for each in compare(shop.task().settings, 0, lambda *_: None)] == [["`id` = 1"]]
+    finally:
+        for server in (shop.source, shop.target):
+            server.run("SET GLOBAL max_allowed_packet = 67108864")
+
+
 def test_a_cascade_needs_the_key_at_the_target(shop: Shop) -> None:
     key = "CONSTRAINT {} FOREIGN KEY (id) REFERENCES t (id) ON DELETE CASCADE"
     shop.run(

@@ -17,8 +17,6 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 PARTITIONS = 6
-SESSION_TIMEOUT_MS = 10_000
-"""On a busy machine, a JVM stands still for some seconds."""
 
 pytestmark = pytest.mark.timeout(1200)
 
@@ -28,9 +26,7 @@ def test_cluster_moves_from_one_kind_to_the_other_and_back(tmp_path: Path) -> No
     """Each broker is replaced by the other kind, after a clean stop or a crash. Clients notice nothing."""
     with (
         Server(in_process=False) as zookeeper,
-        KafkaCluster(
-            zookeeper.address, tmp_path, [APACHE, CORRAL, CORRAL], zookeeper_session_timeout_ms=SESSION_TIMEOUT_MS
-        ) as cluster,
+        KafkaCluster(zookeeper.address, tmp_path, [APACHE, CORRAL, CORRAL]) as cluster,
     ):
         cluster.create("records", PARTITIONS)
         cluster.create("copies", PARTITIONS)

@@ -37,6 +37,8 @@ SEED: Final = int(os.environ.get("ENSEMBLE_SEED", SystemRandom().randrange(1_000
 TOPIC: Final = "records"
 DISK_MB: Final = 64 + int(30 * MINUTES)
 SMALL_LOGS: Final = {"log_segment_bytes": 4 << 20, "log_index_size_max_bytes": 1 << 16}
+IMPATIENT: Final = {"replica_lag_time_max_ms": 5000, "zookeeper_session_timeout_ms": 4000}
+"""Most faults last until a broker is given up. If that happens because the host stalls, it is only one more fault."""
 ONLY_LONG: Final = pytest.mark.skipif(not MINUTES, reason="only with ENSEMBLE_MINUTES")
 
 pytestmark = pytest.mark.timeout(120 * MINUTES + (1200 if MINUTES else 300))
@@ -187,7 +189,7 @@ def test_faults(tmp_path: Path, commands: Sequence[Sequence[str]]) -> None:
             stack.callback(disk.remove)
             disks.append(disk)
         zookeeper = stack.enter_context(CorralServer(tmp_path / "zookeeper", host=network.here))
-        cluster = KafkaCluster(zookeeper.address, tmp_path, commands, network, **SMALL_LOGS)
+        cluster = KafkaCluster(zookeeper.address, tmp_path, commands, network, **SMALL_LOGS, **IMPATIENT)
         for number, broker in enumerate(cluster.brokers):
             broker.logs.symlink_to(tmp_path / f"disk-{number}")
         stack.enter_context(cluster)

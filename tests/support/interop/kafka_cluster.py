@@ -28,9 +28,9 @@ REPLICATED: Final = {
     "offsets.topic.replication.factor": 3,
     "transaction.state.log.replication.factor": 3,
     "transaction.state.log.min.isr": 2,
-    "replica.lag.time.max.ms": 5000,
-    # A broker that is killed must be missed soon.
-    "zookeeper.session.timeout.ms": 4000,
+    # A broker that is killed must be missed soon, but not one on a busy machine that stands still for some seconds.
+    "replica.lag.time.max.ms": 10_000,
+    "zookeeper.session.timeout.ms": 10_000,
 }
 
 

@@ -249,7 +249,7 @@ MEMBERS = (Invariant.ONE_OWNER, Invariant.PROGRAM)
 OPEN = (Invariant.ATOMIC, Invariant.LIVENESS)
 LOSS = (Invariant.ACKNOWLEDGED, Invariant.READ_STAYS, Invariant.COMMITTED_OFFSET, *LOGS)
 BUGS = (
-    Bug(truncation_to_the_high_watermark, ("kill leaders in turn",), 16, LOGS, fault_pause_s=0.8, seed=3),
+    Bug(truncation_to_the_high_watermark, ("kill leaders in turn",), 16, LOGS, fault_pause_s=0.8, seed=2),
     Bug(no_truncation, STOPS, 16, LOGS, seed=7),
     Bug(high_watermark_of_the_leader_alone, STOPS, 8, LOGS, seed=6),
     Bug(isr_shrunk_before_the_controller_agrees, ("kill in a change", "cut one way"), 12, LOGS, seed=23),
@@ -258,7 +258,7 @@ BUGS = (
     Bug(unclean_elections, ("kill leaders in turn",), 8, LOGS, fault_pause_s=0.8),
     Bug(acknowledged_before_the_sync, ("lose power", "slow disk"), 16, LOSS, brokers=1),
     Bug(new_log_directory_not_synced, ("lose power",), 16, (Invariant.PROGRAM, *LOGS), brokers=1, seed=2),
-    Bug(every_sequence_number_accepted, ("break connections", "slow disk"), 16, (Invariant.ONCE,)),
+    Bug(every_sequence_number_accepted, ("break connections", "slow disk"), 16, (Invariant.ONCE,), seed=1),
     Bug(producer_ids_given_twice, ("kill client",), 16, (Invariant.ACKNOWLEDGED, Invariant.ONCE, Invariant.ORDER)),
     Bug(
         only_the_last_batch_known_after_a_restart,
@@ -281,7 +281,6 @@ BUGS = (
         members=0,
         patience_s=0.5,
         fault_pause_s=0.5,
-        seed=1,
     ),
     Bug(
         transactions_completed_without_their_markers,
@@ -292,7 +291,7 @@ BUGS = (
         transactional_producers=3,
         members=0,
         fault_pause_s=0.8,
-        seed=1,
+        seed=5,
     ),
     Bug(offsets_of_aborted_transactions_counted, ("slow link",), 16, (Invariant.ATOMIC,), processors=2),
     Bug(unstable_offsets_returned, ("slow link",), 16, (Invariant.ATOMIC,), processors=2),

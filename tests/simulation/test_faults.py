@@ -101,7 +101,9 @@ def test_a_log_that_is_spoiled_is_refused_with_its_place(tmp_path: Path, seed: i
 def test_a_snapshot_that_is_passed_over_though_it_is_needed_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(recovery, "_with_all_of", lambda passed_over, replay, directory: replay)
     kinds = ("bad sector", "kill", "lose a disk")
-    assert any(simulate(seed, Scenario(servers=3, seconds=12, kinds=kinds)).violations for seed in range(80))
+    scenario = Scenario(servers=3, seconds=12, kinds=kinds)
+    # The first seed is one that found it.
+    assert any(simulate(seed, scenario).violations for seed in (10, *range(80)))
 
 
 @pytest.mark.slow
@@ -115,4 +117,5 @@ def test_a_member_that_comes_back_empty_too_early_is_noticed(monkeypatch: pytest
     monkeypatch.setattr(Operator, "_has_all", is_there)
     kinds = ("lose a disk", "slow disk", "partition")
     scenario = Scenario(servers=3, seconds=12, kinds=kinds, pause_s=0.03)
-    assert any(simulate(seed, scenario).violations for seed in range(40))
+    # The first seed is one that found it.
+    assert any(simulate(seed, scenario).violations for seed in (12, *range(40)))

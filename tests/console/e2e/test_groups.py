@@ -9,12 +9,12 @@ from confluent_kafka import AcknowledgeType, Consumer, Message, Producer, ShareC
 
 from corral.console.clusters import Place
 from corral.testing import Broker
-from tests.support.console.browser import browser_page, running_console
+from tests.support.console.browser import new_page, running_browser, running_console
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from playwright.sync_api import Page
+    from playwright.sync_api import Browser, Page
 
 pytestmark = pytest.mark.slow
 
@@ -38,9 +38,15 @@ def url(broker: Broker) -> Iterator[str]:
         yield url
 
 
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with running_browser() as browser:
+        yield browser
+
+
 @pytest.fixture
-def page() -> Iterator[Page]:
-    with browser_page() as page:
+def page(browser: Browser) -> Iterator[Page]:
+    with new_page(browser) as page:
         yield page
 
 

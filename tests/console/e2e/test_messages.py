@@ -13,14 +13,14 @@ from confluent_kafka import Producer
 from corral.console.clusters import Place
 from corral.system.http.users import Role, make_user
 from corral.testing import Broker
-from tests.support.console.browser import browser_page, running_console
+from tests.support.console.browser import new_page, running_browser, running_console
 
 if TYPE_CHECKING:
     import re
     from collections.abc import Iterator
     from pathlib import Path
 
-    from playwright.sync_api import Locator, Page
+    from playwright.sync_api import Browser, Locator, Page
 
 pytestmark = pytest.mark.slow
 
@@ -49,9 +49,15 @@ def url(broker: Broker) -> Iterator[str]:
         yield url
 
 
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with running_browser() as browser:
+        yield browser
+
+
 @pytest.fixture
-def page() -> Iterator[Page]:
-    with browser_page() as page:
+def page(browser: Browser) -> Iterator[Page]:
+    with new_page(browser) as page:
         yield page
 
 

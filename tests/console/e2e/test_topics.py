@@ -11,13 +11,13 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from corral.console.clusters import Place
 from corral.testing import Broker, Cluster
-from tests.support.console.browser import browser_page, running_console
+from tests.support.console.browser import new_page, running_browser, running_console
 from tests.support.waiting import PATIENT_BROKERS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from playwright.sync_api import Page
+    from playwright.sync_api import Browser, Page
 
 pytestmark = pytest.mark.slow
 
@@ -34,9 +34,15 @@ def url(cluster: Cluster) -> Iterator[str]:
         yield url
 
 
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with running_browser() as browser:
+        yield browser
+
+
 @pytest.fixture
-def page() -> Iterator[Page]:
-    with browser_page() as page:
+def page(browser: Browser) -> Iterator[Page]:
+    with new_page(browser) as page:
         yield page
 
 
@@ -157,14 +163,14 @@ def test_viewers_change_nothing(cluster: Cluster, page: Page) -> None:
 
 @pytest.mark.soak
 @pytest.mark.timeout(900)
-def test_ten_thousand_topics_by_keyboard() -> None:
+def test_ten_thousand_topics_by_keyboard(browser: Browser) -> None:
     with Broker(num_partitions=1) as broker, running_console(Place("big", brokers=broker.address)) as url:
         admin = AdminClient({"bootstrap.servers": broker.address})
         for start in range(0, 10_000, 1000):
             topics = [NewTopic(f"topic-{number:05}", 1, 1) for number in range(start, start + 1000)]
             for future in admin.create_topics(topics, operation_timeout=60, request_timeout=60).values():
                 future.result(90)
-        with browser_page(color_scheme="dark") as page:
+        with new_page(browser, color_scheme="dark") as page:
             page.goto(f"{url}#/big/topics")
             page.locator(".grid-row").filter(has_text="topic-00000").wait_for()
             assert page.locator(".grid-row").count() < 100

@@ -19,10 +19,21 @@ from corral.system.settings.console import ConsoleSettings
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from playwright.sync_api import Page
+    from playwright.sync_api import Browser, Page
 
 PATIENCE_MS: Final = 90_000
+_UNWANTED_FEATURES: Final = (
+    # Parts of the browser's own window, which it would load as pages at each start: two thirds of a start's CPU time.
+    *("InitialWebUI", "PreloadTopChromeWebUI", "WebUIOmniboxAimPopup", "WebUIOmniboxFullPopup", "WebUIOmniboxPopup"),
+    "SpareRendererForSitePerProcess",
+    # Our list replaces Playwright's, which has these.
+    *("AimEnabled", "AvoidCorsURLLoaderRestartOnRedirect", "AvoidUnnecessaryBeforeUnloadCheckSync"),
+    *("DestroyProfileOnBrowserClose", "HttpsFirstBalancedModeAutoEnable", "HttpsUpgrades", "LensOverlay"),
+    *("MediaRouter", "NetworkTimeServiceQuerying", "OptimizationHints", "PaintHolding", "PreconnectToSearch"),
+    *("SuppressFullscreenFromUnfocusedView", "ThirdPartyStoragePartitioning"),
+)
 FLAGS: Final = (
+    f"--disable-features={','.join(_UNWANTED_FEATURES)}",
     "--disable-gpu",
     "--disable-quic",
     "--no-first-run",
@@ -65,27 +76,39 @@ def running_console(*places: Place, **settings: Any) -> Iterator[str]:
 
 
 @contextmanager
-def browser_page(*, width: int = 1280, height: int = 800, **options: Any) -> Iterator[Page]:
-    """A page of a new browser. The test fails if a script on the page does."""
+def running_browser() -> Iterator[Browser]:
+    """While it runs, this thread can start neither another one nor an event loop."""
     playwright = pytest.importorskip("playwright.sync_api")
     program = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
     if program is None:
         if "CI" in os.environ:
             pytest.fail("chromium is missing")
         pytest.skip("chromium is missing")
+    with (
+        playwright.sync_playwright() as started,
+        started.chromium.launch(executable_path=program, args=list(FLAGS)) as browser,
+    ):
+        yield browser
+
+
+@contextmanager
+def new_page(browser: Browser, *, width: int = 1280, height: int = 800, **options: Any) -> Iterator[Page]:
+    """A page that shares no cookies or storage with others. The test fails if a script on the page does."""
     errors: list[str] = []
-    with playwright.sync_playwright() as started:
-        browser = started.chromium.launch(executable_path=program, args=list(FLAGS))
+    with browser.new_page(viewport={"width": width, "height": height}, **options) as page:
+        page.set_default_timeout(PATIENCE_MS)
+        page.on("pageerror", lambda error: errors.append(str(error)))
         try:
-            page = browser.new_page(viewport={"width": width, "height": height}, **options)
-            page.set_default_timeout(PATIENCE_MS)
-            page.on("pageerror", lambda error: errors.append(str(error)))
-            try:
-                yield page
-            except BaseException:
-                if _PICTURES is not None:
-                    page.screenshot(path=f"{_PICTURES}/failed.png")
-                raise
-        finally:
-            browser.close()
+            yield page
+        except BaseException:
+            if _PICTURES is not None:
+                page.screenshot(path=f"{_PICTURES}/failed.png")
+            raise
     assert not errors
+
+
+@contextmanager
+def browser_page(**options: Any) -> Iterator[Page]:
+    """A page of a new browser."""
+    with running_browser() as browser, new_page(browser, **options) as page:
+        yield page

@@ -30,6 +30,8 @@ EXTRAS = ("otel", "s3", "schemas", "timeline")
 NOT_IMPORTED = ("corral.__main__", "corral.testing.plugin", "corral.timeline.iceberg.", "corral.timeline.spark.")
 """The libraries of these extras are large, and all other tests use their lowest versions."""
 LIMIT_S = 180
+QUICK_COMPILER = f"""sh -c 'exec {os.environ.get("CC", "cc")} "$@" -O0 -g0' cc"""
+"""Optimizing takes most of the time of a build, and all other tests use the optimized extension."""
 
 
 class Installation:
@@ -92,7 +94,8 @@ def build_wheel(directory: Path) -> Path:
         shutil.copytree(REPOSITORY / folder, source / folder, ignore=shutil.ignore_patterns("*.so", "__pycache__"))
     for name in ("pyproject.toml", "setup.py", "README.md", "LICENSE"):
         shutil.copy(REPOSITORY / name, source)
-    subprocess.run([sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "-w", directory, source], check=True)
+    command = [sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "-w", directory, source]
+    subprocess.run(command, env={**os.environ, "CC": QUICK_COMPILER}, check=True)
     return next(directory.glob("corral-*.whl"))
 
 

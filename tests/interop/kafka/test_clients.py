@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
@@ -10,10 +9,11 @@ from typing import TYPE_CHECKING, Final
 import pytest
 
 from corral.testing import Server
+from tests.support.interop.go_programs import build_go
 from tests.support.interop.java_programs import classes_of
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, JAVA, LIMIT_S, KafkaBroker
 from tests.support.interop.kafka_clients import CLIENTS, Client, GroupMember, KafkaPythonClient, Record
-from tests.support.interop.peers import GO_MODULES, HERE, KAFKA_JARS, LOOPBACK, free_port, java
+from tests.support.interop.peers import HERE, KAFKA_JARS, LOOPBACK, free_port, java
 from tests.support.interop.programs import declared_checks, run_checks_at
 from tests.support.waiting import wait_until
 
@@ -140,8 +140,7 @@ def test_kcat(broker: KafkaBroker) -> None:
 
 def test_franz_go(broker: KafkaBroker, tmp_path: Path) -> None:
     program = tmp_path / "checks"
-    environment = {**os.environ, "GOMODCACHE": str(GO_MODULES), "GOFLAGS": "-mod=readonly", "GOPROXY": "off"}
-    subprocess.run(["go", "build", "-o", str(program), "."], cwd=GO, env=environment, check=True)
+    build_go(GO, program)
     results = run_checks_at([str(program), broker.address], print)
     assert results == dict.fromkeys(declared_checks(GO / "main.go"), "ok")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import subprocess
 import time
 from typing import TYPE_CHECKING, Final
@@ -18,9 +17,10 @@ from corral.kafka.protocol.messages.configs import (
     AlterConfigsResource,
 )
 from corral.testing import Server
+from tests.support.interop.go_programs import build_go
 from tests.support.interop.java_programs import compiled
 from tests.support.interop.kafka_brokers import CORRAL, LIMIT_S, KafkaBroker
-from tests.support.interop.peers import GO_MODULES, HERE, KAFKA_JARS
+from tests.support.interop.peers import HERE, KAFKA_JARS
 from tests.support.kafka.running_broker import KafkaConnection, run, values_of
 
 if TYPE_CHECKING:
@@ -55,8 +55,7 @@ def output_of(*command: object) -> list[int]:
 
 def with_sarama(address: str, topics: list[str], directory: Path) -> list[int]:
     program = directory / "sarama"
-    environment = {**os.environ, "GOMODCACHE": str(GO_MODULES), "GOFLAGS": "-mod=readonly", "GOPROXY": "off"}
-    subprocess.run(["go", "build", "-o", program, "./sarama"], cwd=HERE / "go", env=environment, check=True)
+    build_go(HERE / "go" / "sarama", program)
     for offset, codec in enumerate(("gzip", "snappy", "lz4", "zstd")):
         assert output_of(program, address, f"{with_sarama.__name__}-codecs", codec, 1) == [offset]
     return [output_of(program, address, topic, "none", COUNT)[0] for topic in topics]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import ssl
 import subprocess
 import tempfile
@@ -21,9 +20,10 @@ import pytest
 
 from corral.testing import Server
 from tests.support.certificates import PASSWORD, authority, write_trust
+from tests.support.interop.go_programs import build_go
 from tests.support.interop.java_programs import compiled
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker
-from tests.support.interop.peers import GO_MODULES, HERE, KAFKA_JARS, LOOPBACK
+from tests.support.interop.peers import HERE, KAFKA_JARS, LOOPBACK
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -163,8 +163,7 @@ def test_java(broker: KafkaBroker) -> None:
 
 def test_franz_go(broker: KafkaBroker, tmp_path: Path) -> None:
     program = tmp_path / "logins"
-    environment = {**os.environ, "GOMODCACHE": str(GO_MODULES), "GOFLAGS": "-mod=readonly", "GOPROXY": "off"}
-    subprocess.run(["go", "build", "-o", program, "."], cwd=HERE / "go" / "logins", env=environment, check=True)
+    build_go(HERE / "go" / "logins", program)
     arguments = [word for case in CASES for word in case]
     done = subprocess.run(
         [program, broker.address, TRUST, *arguments], check=True, capture_output=True, text=True, timeout=240

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 from typing import TYPE_CHECKING, Final
 
 import pytest
 
-from tests.support.interop.peers import C_SHELL, GO_MODULES, HERE
+from tests.support.interop.go_programs import build_go
+from tests.support.interop.peers import C_SHELL, HERE
 from tests.support.interop.programs import declared_checks, run_checks
 
 if TYPE_CHECKING:
@@ -40,8 +40,7 @@ def c_program(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="module")
 def go_program(tmp_path_factory: pytest.TempPathFactory) -> Path:
     program = tmp_path_factory.mktemp("go") / "checks"
-    environment = {**os.environ, "GOMODCACHE": str(GO_MODULES), "GOFLAGS": "-mod=readonly", "GOPROXY": "off"}
-    subprocess.run(["go", "build", "-o", str(program), "."], cwd=GO_SOURCE.parent, env=environment, check=True)
+    build_go(GO_SOURCE.parent, program)
     return program
 
 

@@ -5,7 +5,6 @@ Debian's C client can do neither TLS nor SASL; its digests are tried with its ot
 
 from __future__ import annotations
 
-import os
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -20,7 +19,8 @@ from kazoo.security import make_acl
 import corral
 from corral.cli.shell.entry import shell
 from tests.support.certificates import stranger, write_pem, write_trust
-from tests.support.interop.peers import APACHE_JARS, GO_MODULES, HERE, SERVERS, Server, java
+from tests.support.interop.go_programs import build_go
+from tests.support.interop.peers import APACHE_JARS, HERE, SERVERS, Server, java
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -115,9 +115,7 @@ def test_corrals_client_and_shell(server: Server, tmp_path: Path, monkeypatch: p
 
 def test_go_client(server: Server, tmp_path: Path) -> None:
     program = tmp_path / "secured"
-    environment = {**os.environ, "GOMODCACHE": str(GO_MODULES), "GOFLAGS": "-mod=readonly", "GOPROXY": "off"}
-    build = ["go", "build", "-o", str(program), "./secured"]
-    subprocess.run(build, cwd=HERE / "go", env=environment, check=True, timeout=200)
+    build_go(HERE / "go" / "secured", program)
     trust = write_trust(tmp_path / "ca.pem")
 
     def read(own: Path) -> str:

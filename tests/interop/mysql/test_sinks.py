@@ -35,7 +35,7 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Database]:
 
 @pytest.fixture(scope="module")
 def target(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Database]:
-    with Database("mysql-8.4", tmp_path_factory.mktemp("sinks") / "t", 8) as database:
+    with Database("mysql-8.4", tmp_path_factory.mktemp("sinks") / "t", 8, ["--performance-schema=ON"]) as database:
         yield database
 
 

@@ -126,6 +126,8 @@ class Database:
             command += ["--binlog-row-metadata=FULL", "--gtid-strict-mode=ON"]
         else:
             command += ["--gtid-mode=ON", "--enforce-gtid-consistency=ON"]
+            # Setting up its instruments is half of the work of a start.
+            command += ["--performance-schema=OFF"]
             command += ["--binlog-row-metadata=FULL", "--mysqlx=OFF"] if self.kind != "mysql-5.7" else []
         with (self._run / "log").open("ab") as log:
             self._process = subprocess.Popen([*command, *self._options], stdout=log, stderr=log)

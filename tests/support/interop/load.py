@@ -7,6 +7,7 @@ the other kinds understand.
 
 from __future__ import annotations
 
+import os
 import subprocess
 import threading
 import time
@@ -39,8 +40,8 @@ LOCKS: Final = "/locks"
 START_LIMIT_S: Final = 60.0
 END_LIMIT_S: Final = 90.0
 """For what is under way when the load is told to end."""
-PAUSE_S: Final = 0.02
-"""Between two creations by one worker: what is created is read from every member at the end."""
+PAUSE_S: Final = 0.02 if os.environ.get("ENSEMBLE_MINUTES") else 0.08
+"""Between two steps of one of the 15 workers. The shorter pause takes a whole core, which only `make endure` has."""
 LOCK_LIMIT_S: Final = 5.0
 
 
@@ -403,7 +404,7 @@ class JavaLoad:
 
     def __init__(self, address: str, session_s: float, journal: Journal) -> None:
         self._journal = journal
-        command = compiled("EnsembleLoad", CURATOR_JARS)
+        command = compiled("EnsembleLoad", CURATOR_JARS, f"-Dpause.ms={PAUSE_S * 1000:.0f}")
         self._process = subprocess.Popen(
             [*command, address, str(int(session_s * 1000))], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
         )

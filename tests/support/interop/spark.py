@@ -27,10 +27,12 @@ _OPENED: Final = (
     "sun.nio.ch",
     "sun.util.calendar",
 )
+_JVM: Final = (*QUICK_JVM, "-XX:MetaspaceSize=512m", "-XX:+UseTransparentHugePages")
+"""Spark loads so many classes that the JVM would collect the whole heap again and again to make room for them."""
 _SMALL_CLUSTER: Final = {
     "spark.master": "local-cluster[2,1,512]",
     "spark.executor.memory": "512m",
-    "spark.executor.extraJavaOptions": " ".join(QUICK_JVM),
+    "spark.executor.extraJavaOptions": " ".join(_JVM),
     "spark.sql.shuffle.partitions": "2",
     "spark.network.timeout": "900s",
     "spark.locality.wait": "0",
@@ -146,5 +148,5 @@ def spark_cluster(home: Path) -> Iterator[Spark]:
             "software.amazon.awssdk.auth.credentials.EnvironmentVariableCredentialsProvider"
         ),
     }
-    with connect_server(home, settings, (*QUICK_JVM, "-Xmx768m")) as (address, pid):
+    with connect_server(home, settings, (*_JVM, "-Xms1g", "-Xmx1g", "-Xmn600m")) as (address, pid):
         yield Spark(address, ui_port, pid)

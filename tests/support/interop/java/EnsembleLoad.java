@@ -22,7 +22,7 @@ import org.apache.zookeeper.data.Stat;
  * once; only locks are Curator's.
  */
 public final class EnsembleLoad {
-    private static final int PAUSE_MS = 20;
+    private static final int PAUSE_MS = Integer.getInteger("pause.ms");
     private static final int LIMIT_S = 60;
     private static final String LOCK = "/locks/curator";
 

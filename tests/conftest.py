@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import ast
 import gc
+import re
 import signal
 import sys
 import threading
 from collections.abc import Callable
+from pathlib import Path
 
 # pytest imports it for its summary; after many threads CPython 3.11.7 may then fail to compile it (gh-106905).
 import hypothesis
 import pytest
 
 pytest_plugins = ["tests.ci_rules"]
+
+FAST = "not slow and not interop"
+INTEROP = Path(__file__).parent / "interop"
 
 # No test asserts a time, not even through hypothesis: others may keep the machine busy.
 hypothesis.settings.register_profile("corral", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow])
@@ -37,6 +42,28 @@ def pytest_configure() -> None:
     # What a script runs in the background ignores SIGINT, and so would every program that a test starts and interrupts.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN and threading.current_thread() is threading.main_thread():
         signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Every worker would import all tests, also those of which the run can select none."""
+    selection = config.option.markexpr
+    if selection == FAST:
+        return collection_path == INTEROP or None
+    if selection.startswith("(slow or interop) and ") and collection_path.match("test_*.py"):
+        return not _may_have_slow_tests(collection_path) or None
+    return None
+
+
+def _may_have_slow_tests(path: Path) -> bool:
+    return INTEROP in path.parents or re.search(rb"mark\.(slow|interop)", path.read_bytes()) is not None
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """A slow test in a file that ``make slow`` passes over would never run."""
+    for path in {item.path for item in items if item.get_closest_marker("slow") or item.get_closest_marker("interop")}:
+        if not _may_have_slow_tests(path):
+            raise pytest.UsageError(f"{path} must itself name pytest.mark.slow or pytest.mark.interop")
 
 
 def pytest_collection_finish() -> None:

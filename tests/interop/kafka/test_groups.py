@@ -49,7 +49,8 @@ def run(command: Sequence[str], zookeeper: Server, directory: Path, program: Seq
     ("command", "jars", "protocol"),
     [
         pytest.param(APACHE, KAFKA_JARS, "classic", id="apache"),
-        pytest.param(CORRAL, KAFKA_JARS, "classic", id="corral"),
+        # CI runs the same checks of the same protocol with the next one.
+        pytest.param(CORRAL, KAFKA_JARS, "classic", id="corral", marks=pytest.mark.soak),
         pytest.param(CORRAL, NEWEST_JARS, "classic", id="corral-newest-client"),
         pytest.param(CORRAL, NEWEST_JARS, "consumer", id="corral-newest-protocol", marks=ON_THREE_BROKERS),
     ],

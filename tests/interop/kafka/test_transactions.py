@@ -34,7 +34,8 @@ def zookeeper() -> Iterator[Server]:
     ("first", "then", "jars"),
     [
         pytest.param(APACHE, APACHE, KAFKA_JARS, id="apache"),
-        pytest.param(CORRAL, CORRAL, KAFKA_JARS, id="corral"),
+        # In CI, the last two have this client at Corral before and after a restart. test_coordinators.py has the kill.
+        pytest.param(CORRAL, CORRAL, KAFKA_JARS, id="corral", marks=pytest.mark.soak),
         # CI runs this client in test_coordinators.py.
         pytest.param(CORRAL, CORRAL, NEWEST_JARS, id="corral-newest-client", marks=pytest.mark.soak),
         pytest.param(APACHE, CORRAL, KAFKA_JARS, id="apache-then-corral"),

@@ -2,7 +2,9 @@
 
 - The C extension must be there, unless ``CORRAL_NATIVE=0`` switches it off.
 - A test that is skipped fails, unless ``ALLOWED_SKIPS`` lists it.
-- A test that fails is not run again, unless it is marked ``repeat_once(reason)``. The summary names each repetition.
+- A test that fails is not run again, unless it is marked ``repeat_once(reason)``. The summary names each repetition,
+  and each attempt that was void because the host stalled (``tests/support/stalls.py``).
+- A failure is printed at once: a run that is ended at its time limit never prints its summary.
 """
 
 from __future__ import annotations
@@ -20,10 +22,26 @@ ALLOWED_SKIPS = {
     "tests/timeline/e2e/test_http.py::*": "pydruid passes an argument that urlopen has no more",
 }
 REPEATABLE_MAX = 15
+STALL_PROPERTY = "stall"
+"""Among a report's properties, once for each attempt that was void."""
 
 
 def _is_ci() -> bool:
     return bool(os.environ.get("CI"))
+
+
+class _FailurePrinter:
+    def __init__(self, config: pytest.Config) -> None:
+        self._config = config
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if report.failed:
+            terminal = self._config.get_terminal_writer()
+            terminal.line()
+            terminal.sep("_", f"{report.nodeid} failed in its {report.when}")
+            terminal.line(report.longreprtext)
+            terminal.flush()
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -34,6 +52,8 @@ def pytest_configure(config: pytest.Config) -> None:
         raise pytest.UsageError(f"CI needs the C extension: {native.WHY_NOT}")
     if config.getoption("reruns", None):
         raise pytest.UsageError("CI repeats only tests that are marked repeat_once")
+    if not hasattr(config, "workerinput"):
+        config.pluginmanager.register(_FailurePrinter(config))
 
 
 @pytest.hookimpl(wrapper=True)
@@ -88,3 +108,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     for report in repeated:
         terminalreporter.line(f"{report.nodeid}: {dict(report.user_properties)['repeat_once']}")
         terminalreporter.line(f"    it failed with: {report.longreprtext.strip()[-600:]}")
+    for report in terminalreporter.stats.get("passed", []):
+        for name, value in report.user_properties:
+            if name == STALL_PROPERTY:
+                terminalreporter.line(f"{report.nodeid}: began again, because the host stood still for {value}")

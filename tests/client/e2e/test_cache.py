@@ -39,7 +39,7 @@ def shared(zookeeper_shared: Address) -> Server:
 
 @asynccontextmanager
 async def clients(server: Server, number: int = 2) -> AsyncIterator[list[Client]]:
-    made = [connect(str(server.address), session_timeout=5, backoff_first=0.001) for _ in range(number)]
+    made = [connect(str(server.address), session_timeout=30, backoff_first=0.001) for _ in range(number)]
     async with asyncio.timeout(PATIENCE_S):
         for each in made:
             await each.start()

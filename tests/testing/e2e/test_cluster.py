@@ -9,7 +9,8 @@ from confluent_kafka import Consumer, KafkaError, Producer
 
 from corral.system.settings.errors import ConfigError
 from corral.testing import Cluster, ServerError, State
-from tests.support.waiting import wait_until
+from tests.support.stalls import void_after_stall
+from tests.support.waiting import PATIENT_BROKERS, wait_until
 
 PATIENCE_S = 90.0
 
@@ -38,6 +39,7 @@ def has_records(cluster: Cluster, broker: int, *expected: bytes) -> None:
 
 
 @pytest.mark.parametrize("in_process", [True, False])
+@void_after_stall(1)
 def test_records_outlive_leader_and_controller(in_process: bool) -> None:
     with Cluster(brokers=3, in_process=in_process) as cluster:
         assert cluster.brokers == (1, 2, 3)
@@ -80,6 +82,7 @@ def test_a_broker_that_is_cut_off_acknowledges_nothing(kafka_cluster: Cluster) -
         has_records(cluster, broker, b"kept")
 
 
+@pytest.mark.kafka_cluster(properties=PATIENT_BROKERS)
 def test_records_are_written_without_the_coordination_service(kafka_cluster: Cluster) -> None:
     cluster = kafka_cluster
     cluster.create_topic("t")
@@ -92,6 +95,7 @@ def test_records_are_written_without_the_coordination_service(kafka_cluster: Clu
     assert values(cluster, "t") == [b"one", b"two"]
 
 
+@pytest.mark.kafka_cluster(properties=PATIENT_BROKERS)
 def test_groups_and_requests_of_clients(kafka_cluster: Cluster) -> None:
     cluster = kafka_cluster
     cluster.create_topic("t", replication_factor=2)

@@ -2,8 +2,7 @@
 
 - The C extension must be there, unless ``CORRAL_NATIVE=0`` switches it off.
 - A test that is skipped fails, unless ``ALLOWED_SKIPS`` lists it.
-- A test that fails is not run again, unless it is marked ``repeat_once(reason)``. The summary names each repetition,
-  and each attempt that was void because the host stalled (``tests/support/stalls.py``).
+- A test that fails is not run again, unless it is marked ``repeat_once(reason)``. The summary names each repetition.
 - A failure is printed at once: a run that is ended at its time limit never prints its summary.
 """
 
@@ -22,8 +21,6 @@ ALLOWED_SKIPS = {
     "tests/timeline/e2e/test_http.py::*": "pydruid passes an argument that urlopen has no more",
 }
 REPEATABLE_MAX = 15
-STALL_PROPERTY = "stall"
-"""Among a report's properties, once for each attempt that was void."""
 
 
 def _is_ci() -> bool:
@@ -108,7 +105,3 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     for report in repeated:
         terminalreporter.line(f"{report.nodeid}: {dict(report.user_properties)['repeat_once']}")
         terminalreporter.line(f"    it failed with: {report.longreprtext.strip()[-600:]}")
-    for report in terminalreporter.stats.get("passed", []):
-        for name, value in report.user_properties:
-            if name == STALL_PROPERTY:
-                terminalreporter.line(f"{report.nodeid}: began again, because the host stood still for {value}")

@@ -13,29 +13,6 @@ def test_fails_once(seen=[]):
     seen.append(1)
     assert len(seen) == 2
 """
-STALLS = """
-import ctypes
-from tests.support.stalls import void_after_stall
-
-def stall():
-    ctypes.PyDLL(None).usleep(200_000)  # It keeps the GIL.
-
-@void_after_stall(0.1)
-def test_stalls_once(tmp_path, seen=set()):
-    seen.add(tmp_path)
-    stall()
-    assert len(seen) == 2
-
-@void_after_stall(0.1)
-def test_stalls_and_fails_always():
-    stall()
-    assert False
-
-@void_after_stall(600)
-def test_fails_once(seen=[]):
-    seen.append(1)
-    assert len(seen) == 2
-"""
 REPEATABLE = "@pytest.mark.interop\n@pytest.mark.repeat_once('the peer is moody')"
 
 
@@ -83,10 +60,3 @@ def test_a_marked_test_is_repeated_and_named(tmp_path):
 def test_a_failure_is_printed_before_the_run_ends(tmp_path):
     _, output = run(tmp_path, "def test_a(): assert 1 == 2\ndef test_b(): __import__('os')._exit(1)")
     assert "assert 1 == 2" in output
-
-
-def test_only_a_stall_of_the_host_voids_an_attempt(tmp_path):
-    status, output = run(tmp_path, STALLS)
-    assert status != 0
-    assert "2 failed, 1 passed" in output
-    assert "test_it.py::test_stalls_once: began again, because the host stood still" in output

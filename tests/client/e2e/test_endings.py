@@ -27,7 +27,6 @@ from corral.client import (
 from corral.jute.ops import OpCode
 from corral.testing import Address, Server
 from tests.support.interop.gate import Gate
-from tests.support.stalls import void_after_stall
 from tests.support.zookeeper.client_peer import (
     PATIENCE_S,
     Peer,
@@ -113,7 +112,6 @@ async def ended(calls: list[asyncio.Future[Any]], *ways: type[BaseException]) ->
         assert not isinstance(outcome, BaseException) or isinstance(outcome, (*ways, KeeperError)), repr(outcome)
 
 
-@void_after_stall(0.05)
 def test_calls_to_a_server_that_hangs_end_and_so_does_the_close() -> None:
     async def main() -> None:
         with Server(minSessionTimeout=100, tickTime=50) as server:
@@ -372,7 +370,6 @@ def test_helix_962_a_request_that_ends_every_connection_is_not_repeated_for_ever
 
 
 @pytest.mark.slow
-@void_after_stall(0.3)
 def test_kazoo_632_a_session_outlives_a_program_that_keeps_the_loop_busy() -> None:
     async def main() -> None:
         with Server(minSessionTimeout=100, tickTime=50) as server:
@@ -390,7 +387,6 @@ def test_kazoo_632_a_session_outlives_a_program_that_keeps_the_loop_busy() -> No
 
 
 @pytest.mark.slow
-@void_after_stall(0.05)
 def test_without_the_heartbeat_such_a_session_is_lost_and_that_is_told() -> None:
     async def main() -> None:
         with Server(minSessionTimeout=50, tickTime=25) as server:
@@ -408,7 +404,6 @@ def test_without_the_heartbeat_such_a_session_is_lost_and_that_is_told() -> None
     asyncio.run(main())
 
 
-@void_after_stall(0.05)
 def test_an_idle_client_pings() -> None:
     async def main() -> None:
         async with Peer() as peer, connected(peer, welcome(timeout_ms=150)) as (zk, visit):

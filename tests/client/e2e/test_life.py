@@ -22,7 +22,6 @@ from corral.client import (
 from corral.client.errors import AuthFailedError, NotSent
 from corral.jute.ops import OpCode, Xid
 from corral.jute.records import AuthPacket, SetWatches2
-from tests.support.stalls import void_after_stall
 from tests.support.zookeeper.client_peer import (
     PASSWORD,
     REFUSAL,
@@ -49,7 +48,6 @@ async def accept_and_serve(visit: Visit) -> None:
 # The first connection
 
 
-@void_after_stall(0.05)
 def test_a_server_that_does_not_answer_is_named() -> None:
     async def stay_silent(visit: Visit) -> None:
         await visit.handshake()
@@ -64,7 +62,6 @@ def test_a_server_that_does_not_answer_is_named() -> None:
     asyncio.run(main())
 
 
-@void_after_stall(0.05)
 def test_zookeeper_4921_and_4923_a_first_connection_is_given_up_in_time() -> None:
     async def hang_up(visit: Visit) -> None:
         await visit.handshake()
@@ -368,7 +365,6 @@ def test_go_zookeeper_zk_108_after_expiry_all_begins_anew() -> None:
     asyncio.run(main())
 
 
-@void_after_stall(0.05)
 def test_kazoo_42_aiozk_28_servers_that_are_behind_us_for_ever_end_the_session() -> None:
     # Such a server closes the connection without an answer, for it must not show an older state than was seen.
     async def main() -> None:
@@ -398,7 +394,6 @@ def test_kazoo_42_aiozk_28_servers_that_are_behind_us_for_ever_end_the_session()
     asyncio.run(main())
 
 
-@void_after_stall(0.05)
 def test_zookeeper_4508_a_session_ends_by_our_own_clock_when_all_servers_are_gone() -> None:
     async def main() -> None:
         peer = Peer()
@@ -416,7 +411,6 @@ def test_zookeeper_4508_a_session_ends_by_our_own_clock_when_all_servers_are_gon
     asyncio.run(main())
 
 
-@void_after_stall(0.05)
 def test_calls_without_a_connection_end_in_time_and_say_that_they_were_not_sent() -> None:
     async def main() -> None:
         async with Peer() as peer:
@@ -434,7 +428,6 @@ def test_calls_without_a_connection_end_in_time_and_say_that_they_were_not_sent(
     asyncio.run(main())
 
 
-@void_after_stall(0.05)
 def test_a_server_that_says_nothing_any_more_is_left() -> None:
     async def main() -> None:
         async with Peer() as peer, connected(peer, welcome(timeout_ms=300)) as (zk, _):
@@ -683,7 +676,6 @@ def test_what_is_under_way_ends_before_the_session_does() -> None:
     asyncio.run(main())
 
 
-@void_after_stall(0.05)
 def test_a_server_that_does_not_answer_the_close_is_not_waited_for_long() -> None:
     async def main() -> None:
         async with Peer() as peer, connected(peer, welcome(timeout_ms=200)) as (zk, _):

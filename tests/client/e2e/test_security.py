@@ -14,7 +14,6 @@ from corral.kafka.server.config.reading import read
 from corral.services import Services
 from corral.testing import Server
 from tests.support.certificates import stranger, write_pem, write_trust
-from tests.support.stalls import void_after_stall
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -92,7 +91,6 @@ def test_the_settings_of_a_java_client_are_enough(server: Server, files: Path) -
         ({"own": "foreign.pem"}, corral.ConnectionLoss, "unknown ca"),
     ],
 )
-@void_after_stall(0.5)
 def test_a_refusal_names_its_reason(
     server: Server, files: Path, wrong: dict[str, str], error: type[Exception], reason: str
 ) -> None:

@@ -15,7 +15,6 @@ import pytest
 
 from corral.client import Client, ConnectionLoss, connect
 from corral.testing import Address, Server
-from tests.support.stalls import void_after_stall
 from tests.support.zookeeper.client_peer import PATIENCE_S
 
 if TYPE_CHECKING:
@@ -113,7 +112,6 @@ def test_requests_go_through_tls(zookeeper_shared: Address, certificate: tuple[P
 
 
 @pytest.mark.slow
-@void_after_stall(1)
 def test_a_server_that_nobody_vouches_for_is_refused(zookeeper_shared: Address, certificate: tuple[Path, Path]) -> None:
     async def main() -> None:
         async with Proxy(zookeeper_shared.server.port, certificate) as address:
@@ -138,7 +136,6 @@ def test_a_server_without_tls_is_given_up_in_time(zookeeper_shared: Address, cer
 
 
 @pytest.mark.slow
-@void_after_stall(0.1)
 def test_a_busy_program_keeps_its_session_as_long_as_it_lasts(certificate: tuple[Path, Path]) -> None:
     async def main() -> None:
         with Server(minSessionTimeout=100, tickTime=50) as server:

@@ -9,7 +9,6 @@ import pytest
 
 from corral.client import EventKind, State, connect
 from corral.testing import Address, Server
-from tests.support.stalls import void_after_stall
 from tests.support.zookeeper.client_peer import PATIENCE_S
 
 uvloop = pytest.importorskip("uvloop")
@@ -33,7 +32,6 @@ def test_life_on_uvloop(zookeeper_shared: Address) -> None:
 
 
 @pytest.mark.slow
-@void_after_stall(0.3)
 def test_the_heartbeat_on_uvloop() -> None:
     async def main() -> None:
         with Server(minSessionTimeout=100, tickTime=50) as server:

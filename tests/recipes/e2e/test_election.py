@@ -11,7 +11,6 @@ import pytest
 from corral.client import Acl, Client, ClientClosedError, NoAuthError, connect
 from corral.client.errors import TransactionError
 from corral.recipes import CURATOR, Election, LeaderLatch, Lock, OwnershipLostError
-from tests.support.stalls import void_after_stall
 from tests.support.zookeeper.owners import check_ledger, open_ledger, own, records, until_children
 
 if TYPE_CHECKING:
@@ -436,7 +435,6 @@ def test_two_leaders_after_the_ensemble_was_away(zookeeper_server: Any, name: st
 
 
 @pytest.mark.slow
-@void_after_stall(0.1)
 def test_curator_696_old_znode_makes_no_leader(zookeeper_server: Any) -> None:
     """A client came back with a new session while the znode of the old one was still there, and led by that."""
 

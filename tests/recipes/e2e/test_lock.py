@@ -18,7 +18,6 @@ from corral.client.operations.requests import Requests
 from corral.recipes import CURATOR, KAZOO, Lock, OwnershipLostError, ReadWriteLock
 from corral.recipes.locks.acquisition import Acquisition
 from tests.support.paths import REPOSITORY
-from tests.support.stalls import void_after_stall
 from tests.support.zookeeper.forced_faults import Fault, faulty_client
 from tests.support.zookeeper.owners import check_ledger, open_ledger, own, records, until_children
 from tests.support.zookeeper.recipe_runs import PATIENCE_S, run
@@ -132,7 +131,6 @@ def test_cancelled_waiter_leaves_no_claim_and_the_next_one_is_served(zookeeper_s
     run(main())
 
 
-@void_after_stall(1)
 def test_claim_is_removed_after_the_connection_is_back(zookeeper_server: Any) -> None:
     """Timed out while there is no connection: the claim goes when there is one."""
 
@@ -558,7 +556,6 @@ def test_kazoo_482_client_closed_while_waiting(zookeeper_shared: Address) -> Non
 
 
 @pytest.mark.slow
-@void_after_stall(1)
 def test_kazoo_632_busy_program_keeps_its_lock(zookeeper_server: Any) -> None:
     """A program that kept the interpreter busy lost its session, and the lock with it."""
 
@@ -658,7 +655,6 @@ def test_claim_made_in_a_session_that_has_ended_is_made_again(zookeeper_shared: 
 
 
 @pytest.mark.slow
-@void_after_stall(0.1)
 def test_local_expiry_precedes_the_next_holder(zookeeper_server: Any) -> None:
     """The holder knows of its loss, by its own clock, before the service lets anybody else in."""
 
@@ -725,7 +721,6 @@ def test_kazoo_565_the_documentation_shows_how_to_react_to_state_changes(
     assert "\nlost" not in printed
 
 
-@void_after_stall(0.05)
 def test_waits_for_a_service_that_is_away(zookeeper_server: Any) -> None:
     """Also when the session has ended meanwhile, and calls end for want of a connection."""
 

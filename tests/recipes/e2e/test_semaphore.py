@@ -9,7 +9,6 @@ import pytest
 
 from corral.client import Client, ClientClosedError, ConnectionLoss, SessionExpired, connect
 from corral.recipes import CURATOR, KAZOO, Held, OwnershipLostError, Semaphore
-from tests.support.stalls import void_after_stall
 from tests.support.zookeeper.forced_faults import Fault, at_every_request, faulty_client
 from tests.support.zookeeper.owners import until_children
 
@@ -161,7 +160,6 @@ def test_closed_client_ends_the_waiting(zookeeper_shared: Address) -> None:
 
 
 @pytest.mark.slow
-@void_after_stall(0.1)
 def test_curator_595_permits_of_a_lost_session_come_back(zookeeper_server: Any) -> None:
     """After the loss of its session the permit of a client stayed taken, for others and for itself."""
 

@@ -9,7 +9,6 @@ from confluent_kafka import Consumer, KafkaError, Producer
 
 from corral.system.settings.errors import ConfigError
 from corral.testing import Cluster, ServerError, State
-from tests.support.stalls import void_after_stall
 from tests.support.waiting import PATIENT_BROKERS, wait_until
 
 PATIENCE_S = 90.0
@@ -39,7 +38,6 @@ def has_records(cluster: Cluster, broker: int, *expected: bytes) -> None:
 
 
 @pytest.mark.parametrize("in_process", [True, False])
-@void_after_stall(1)
 def test_records_outlive_leader_and_controller(in_process: bool) -> None:
     with Cluster(brokers=3, in_process=in_process) as cluster:
         assert cluster.brokers == (1, 2, 3)

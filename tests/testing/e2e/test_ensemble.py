@@ -13,7 +13,6 @@ from corral.client import Client
 from corral.testing import Ensemble, ServerError, SessionNotFoundError
 from corral.testing.server import State
 from corral.zookeeper.server.config import ConfigError
-from tests.support.stalls import void_after_stall
 
 PATIENCE_S = 180
 
@@ -38,7 +37,6 @@ def same_trees(ensemble: Ensemble, *sids: int) -> dict[str, bytes | None]:
             return first
 
 
-@void_after_stall(0.5)
 def test_members_replicate_and_outlive_their_leader() -> None:
     async def scenario() -> None:
         async with Ensemble(3, observers=1) as ensemble:
@@ -60,7 +58,6 @@ def test_members_replicate_and_outlive_their_leader() -> None:
     play(scenario)
 
 
-@void_after_stall(0.2)
 def test_cut_off_leader_serves_no_more() -> None:
     async def scenario() -> None:
         async with Ensemble(3, syncLimit=4) as ensemble:
@@ -98,7 +95,6 @@ def test_expired_session_is_gone_everywhere(zookeeper_ensemble: Ensemble) -> Non
     play(scenario)
 
 
-@void_after_stall(0.5)
 def test_expired_local_session_is_gone_where_it_was() -> None:
     async def scenario() -> None:
         async with Ensemble(3, properties={"localSessionsEnabled": "true"}) as ensemble:
@@ -115,7 +111,6 @@ def test_expired_local_session_is_gone_where_it_was() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("in_process", [True, False])
-@void_after_stall(0.4)
 def test_every_trouble_in_turn(in_process: bool) -> None:
     async def scenario() -> None:
         async with Ensemble(3, observers=1, in_process=in_process, syncLimit=5) as ensemble:

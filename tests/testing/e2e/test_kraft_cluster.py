@@ -6,7 +6,6 @@ from confluent_kafka import Producer
 
 import corral.sync
 from corral.testing import Cluster
-from tests.support.stalls import void_after_stall
 
 
 def produce(cluster: Cluster, value: bytes) -> None:
@@ -17,7 +16,6 @@ def produce(cluster: Cluster, value: bytes) -> None:
     assert errors == [None]
 
 
-@void_after_stall(0.5)
 def test_records_survive_the_loss_of_any_node() -> None:
     with Cluster(kraft=True) as cluster:
         cluster.create_topic("orders")

@@ -29,7 +29,6 @@ from corral.system.event_loop import new_event_loop
 from corral.testing import Server, ServerError, SessionNotFoundError, StartError, State
 from tests.support.interop.kazoo_clients import ClientFactory, Events, open_session
 from tests.support.paths import REPOSITORY
-from tests.support.stalls import void_after_stall
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -482,7 +481,6 @@ def test_cleared_server_is_empty(server: Server, connect: ClientFactory) -> None
     assert server.tree() == {}
 
 
-@void_after_stall(0.5)
 def test_failed_server_says_why() -> None:
     with Server() as server:
         client = KazooClient(server.address, connection_retry={"max_tries": 0})

@@ -10,7 +10,6 @@ from corral.kafka.protocol.messages.topics import ElectLeadersRequest
 from corral.kafka.records.batch import Record, build_batch
 from tests.support.kafka.broker_cluster import broker_cluster
 from tests.support.kafka.running_broker import run
-from tests.support.stalls import void_after_stall
 from tests.support.waiting import until
 
 if TYPE_CHECKING:
@@ -52,7 +51,6 @@ def test_an_empty_disk_does_not_delete_the_other_replicas(tmp_path: Path, caplog
     run(test())
 
 
-@void_after_stall(0.3)
 def test_a_cluster_that_has_lost_all_disks_starts_again(tmp_path: Path) -> None:
     async def test() -> None:
         async with broker_cluster(tmp_path, brokers=2) as cluster:

@@ -31,7 +31,6 @@ from corral.system.errors import StorageError
 from tests.support.kafka.broker_cluster import BrokerCluster, broker_cluster
 from tests.support.kafka.controller_model import ClusterModel
 from tests.support.kafka.running_broker import run
-from tests.support.stalls import void_after_stall
 from tests.support.waiting import until
 
 
@@ -65,7 +64,6 @@ def logs(cluster: BrokerCluster, broker_id: int, topic: str) -> list[Path]:
     return [path for path in found if not path.name.endswith("-delete")]
 
 
-@void_after_stall(0.2)
 def test_a_topic_is_deleted_while_a_broker_is_down(tmp_path: Path) -> None:
     async def test() -> None:
         async with broker_cluster(tmp_path) as cluster:

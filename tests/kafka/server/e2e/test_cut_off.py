@@ -10,7 +10,6 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.offsets import OffsetFetchRequest, OffsetFetchRequestTopic
 from corral.testing import Cluster
 from tests.support.kafka.running_broker import PATIENCE_S, KafkaConnection
-from tests.support.stalls import void_after_stall
 
 NEVER_MS = 600_000
 
@@ -32,7 +31,6 @@ async def wait_for_refusal(address: str) -> None:
             await asyncio.sleep(0.05)
 
 
-@void_after_stall(1)
 def test_clients_of_a_broker_that_is_cut_off_find_the_new_leaders() -> None:
     """The producer would wait for its acknowledgement for ten minutes."""
     with Cluster(3, offsets_topic_num_partitions=1, zookeeper_session_timeout_ms=3000) as cluster:

@@ -33,7 +33,6 @@ from corral.zookeeper.quorum.snapshot_stream import SnapshotStream
 from corral.zookeeper.storage.files import ACCEPTED_EPOCH
 from corral.zookeeper.tree.acl import encode_acl
 from tests.support.faulty_disk import HeldDisk
-from tests.support.stalls import void_after_stall
 from tests.support.zookeeper.scripted_learners import (
     LEADER,
     PATIENCE_S,
@@ -313,7 +312,6 @@ def test_zookeeper_3531_who_does_not_read_the_table_of_acls_holds_up_nobody(tmp_
     play(tmp_path, script, forceSnapshotSync="true")
 
 
-@void_after_stall(0.2)
 def test_a_follower_whose_disk_is_stuck_is_not_in_step_any_more(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -333,7 +331,6 @@ def test_a_follower_whose_disk_is_stuck_is_not_in_step_any_more(
     play(tmp_path, script, sync_limit=3, tickTime="200")
 
 
-@void_after_stall(0.2)
 def test_a_leader_whose_disk_is_stuck_lets_another_lead(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """It is the only one that everybody else waits for."""
     disk = HeldDisk()

@@ -16,7 +16,6 @@ from corral.zookeeper.quorum.packet_stream import PacketStream
 from corral.zookeeper.quorum.packets import ACK, PROTOCOL_VERSION, LearnerInfo, PacketType, pack
 from corral.zookeeper.quorum.snapshot_stream import SnapshotStream
 from tests.support.quorum.members import Members, client, members
-from tests.support.stalls import void_after_stall
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -146,7 +145,6 @@ def synced(ensemble: Ensemble, sid: int) -> str:
     return next(line.split("\t")[1] for line in lines if line.startswith("zk_synced_followers"))
 
 
-@void_after_stall(0.2)
 def test_silent_follower_is_not_in_step_any_more(caplog: pytest.LogCaptureFixture) -> None:
     with Ensemble(3, syncLimit=5) as ensemble:
         leader = ensemble.leader()

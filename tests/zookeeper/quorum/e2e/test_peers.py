@@ -16,7 +16,6 @@ from corral.zookeeper.quorum.packet_stream import PacketStream
 from corral.zookeeper.quorum.packets import PROTOCOL_VERSION, LearnerInfo, PacketType, pack
 from corral.zookeeper.server.connection import Connection
 from tests.support.quorum.members import client, fill, members
-from tests.support.stalls import void_after_stall
 
 
 def test_what_is_written_at_one_is_read_at_all(tmp_path: Path) -> None:
@@ -171,7 +170,6 @@ def test_session_goes_on_at_another_member(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
-@void_after_stall(0.1)
 def test_session_that_nobody_hears_of_expires_everywhere(tmp_path: Path) -> None:
     async def main() -> None:
         async with members(tmp_path, minSessionTimeout="200") as them:

@@ -16,7 +16,6 @@ from corral.zookeeper.quorum import peer
 from corral.zookeeper.server.sessions import session_password
 from tests.support.cli.shell import corral_shell
 from tests.support.quorum.members import Members, client, members
-from tests.support.stalls import void_after_stall
 from tests.support.zookeeper import raw
 
 SETTINGS = {
@@ -126,7 +125,6 @@ def test_what_was_there_is_read_until_there_is_a_leader_again(tmp_path: Path) ->
     asyncio.run(main())
 
 
-@void_after_stall(0.3)
 def test_a_session_of_the_ensemble_is_lost_before_one_that_only_reads_begins(tmp_path: Path) -> None:
     async def main() -> None:
         async with members(tmp_path, 3, 0, **SETTINGS) as them:
@@ -154,7 +152,6 @@ def test_a_session_of_the_ensemble_is_lost_before_one_that_only_reads_begins(tmp
 
 
 @pytest.mark.parametrize("leads", [False, True])
-@void_after_stall(0.2)
 def test_on_the_small_side_of_a_partition_reads_go_on(*, leads: bool) -> None:
     """While the others go on without that member, whether it led them or not; afterwards it reads what they wrote."""
 

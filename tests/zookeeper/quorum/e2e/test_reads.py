@@ -12,7 +12,6 @@ from corral.client import Client
 from corral.testing import Ensemble
 from corral.zookeeper.quorum.leader.term import Leader
 from corral.zookeeper.quorum.peer import Peer
-from tests.support.stalls import void_after_stall
 
 PATIENCE_S = 40
 ROUND_TRIPS = 50
@@ -37,7 +36,6 @@ async def believe_for_ever(peer: Peer) -> None:
     peer.term._liveness._limit = 1_000_000
 
 
-@void_after_stall(0.5)
 def test_zookeeper_1675_3600_neither_replaced_leader_nor_who_follows_it_says_what_is_old() -> None:
     async def scenario() -> None:
         async with Ensemble(5, observers=1) as ensemble, AsyncExitStack() as clients:

@@ -20,7 +20,6 @@ from corral.zookeeper.server.config import StorageConfig
 from corral.zookeeper.tree.acl import READ_ONLY_ACL
 from tests.support.faulty_disk import FailingFileSystem, disk_full, input_output_error
 from tests.support.hanging_disk import HangingFileSystem
-from tests.support.stalls import void_after_stall
 from tests.support.waiting import wait_until
 from tests.support.zookeeper.in_thread import Running, running
 from tests.support.zookeeper.raw import (
@@ -321,9 +320,7 @@ def test_who_comes_back_sees_what_the_session_had_asked(tmp_path: Path, hanging:
         release.join()
 
 
-@void_after_stall(0.5)
-def test_nobody_who_pings_expires_while_the_disk_hangs(tmp_path: Path) -> None:
-    hanging = HangingFileSystem()
+def test_nobody_who_pings_expires_while_the_disk_hangs(tmp_path: Path, hanging: HangingFileSystem) -> None:
     timeout_ms = 1000
     with (
         running(tmp_path, hanging, min_session_timeout_ms=timeout_ms) as server,
@@ -353,9 +350,7 @@ def test_nobody_who_pings_expires_while_the_disk_hangs(tmp_path: Path) -> None:
         assert monitored(server.port)["stale_sessions_expired"] == "0"
 
 
-@void_after_stall(0.2)
-def test_a_silent_session_still_expires_while_the_disk_hangs(tmp_path: Path) -> None:
-    hanging = HangingFileSystem()
+def test_a_silent_session_still_expires_while_the_disk_hangs(tmp_path: Path, hanging: HangingFileSystem) -> None:
     with running(tmp_path, hanging, min_session_timeout_ms=400) as server, Client(server.port) as writer:
         writer.do(OpCode.CREATE, create(b"/a"))
         silent = Client(server.port, timeout_ms=400)

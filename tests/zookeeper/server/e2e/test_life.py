@@ -21,7 +21,6 @@ from corral.jute.ops import OpCode, Xid
 from corral.system.errors import StorageError
 from corral.zookeeper.server.config import StorageConfig
 from tests.support.interop.peers import CorralServer, free_port
-from tests.support.stalls import void_after_stall
 from tests.support.waiting import wait_until
 from tests.support.zookeeper.child import (
     DISK_THREAD_FAILS_LATER,
@@ -145,7 +144,6 @@ def test_stop_with_clients_that_do_not_read(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@void_after_stall(0.5)
 def test_process_that_stood_still_hears_its_clients_first(tmp_path: Path) -> None:
     with CorralServer(tmp_path / "data") as server, Client(server.port, timeout_ms=1000) as client:
         client.do(OpCode.CREATE, create(b"/mine", flags=1))

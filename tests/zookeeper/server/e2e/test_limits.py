@@ -6,7 +6,6 @@ import contextlib
 import logging
 import socket
 import struct
-import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -24,7 +23,6 @@ from corral.zookeeper.server.handshake import FIRST_FRAME_MAX_BYTES
 from corral.zookeeper.server.server import Server
 from tests.support.hanging_disk import HangingFileSystem
 from tests.support.interop.peers import CorralServer
-from tests.support.stalls import void_after_stall
 from tests.support.waiting import wait_until
 from tests.support.zookeeper.child import SYNC_HANGS, Memory, PatchedServer, worked_s
 from tests.support.zookeeper.in_thread import Running, running
@@ -136,7 +134,6 @@ def test_connection_throttle_lets_in_again(tmp_path: Path) -> None:
         wait_until(is_let_in, "there is room again")
 
 
-@void_after_stall(0.1)
 def test_connection_without_a_session_is_closed_in_time(tmp_path: Path) -> None:
     beginnings = [b"", b"\0", b"\0\0\0\x2c", b"\0\0\0\x2c" + bytes(20), b"stm"]
     limits = Limits(sessionless_connection_timeout_ms=300)
@@ -536,14 +533,11 @@ def throttled(tmp_path: Path) -> Callable[..., contextlib.AbstractContextManager
         disk = HangingFileSystem()
         throttle = RequestThrottle(max_requests=10, stale_latency_check=stale_latency_check, drop_stale=drop_stale)
         limits = Limits(throttled_op_wait_time_ms=overdue_ms)
-        data = Path(tempfile.mkdtemp(dir=tmp_path))
-        with running(data, disk, request_throttle=throttle, limits=limits, min_session_timeout_ms=400) as server:
+        with running(tmp_path, disk, request_throttle=throttle, limits=limits, min_session_timeout_ms=400) as server:
             with Client(server.port) as client:
                 client.do(OpCode.CREATE, create(b"/a"))
-            try:
-                yield server, disk
-            finally:
-                disk.answers.set()
+            yield server, disk
+            disk.answers.set()
 
     return start
 
@@ -581,7 +575,6 @@ def at_once(number: int) -> bytes:
     return b"".join(request(100 + n, OpCode.SET_DATA, set_data(b"/a", b"x")) for n in range(number))
 
 
-@void_after_stall(0.05)
 def test_overdue_requests_are_answered_throttled(
     throttled: Callable[..., contextlib.AbstractContextManager[tuple[Running, HangingFileSystem]]],
 ) -> None:
@@ -598,7 +591,6 @@ def test_overdue_requests_are_answered_throttled(
         client.do(OpCode.SET_DATA, set_data(b"/a", b"z"))
 
 
-@void_after_stall(0.1)
 def test_stale_requests_are_dropped_with_their_connection(
     throttled: Callable[..., contextlib.AbstractContextManager[tuple[Running, HangingFileSystem]]],
 ) -> None:
@@ -612,7 +604,6 @@ def test_stale_requests_are_dropped_with_their_connection(
         assert count(server, "stale_requests_dropped") == 1
 
 
-@void_after_stall(0.1)
 def test_stale_requests_are_counted_and_served_if_not_to_be_dropped(
     throttled: Callable[..., contextlib.AbstractContextManager[tuple[Running, HangingFileSystem]]],
 ) -> None:

@@ -118,6 +118,7 @@ class KafkaClient:
         self._rng = rng or random.Random()
         self._connections: dict[Address, BrokerConnection] = {}
         self._connecting: dict[Address, asyncio.Lock] = {}
+        self._closings = 0
         self._preferred: Address | None = None
         """Brokers learn of changes at different times, so the same one is asked as long as it works."""
         self._brokers: dict[int, Address] = {}
@@ -135,7 +136,8 @@ class KafkaClient:
         await asyncio.sleep(0)
 
     def close(self) -> None:
-        """Close all shared connections. The client can be used again."""
+        """Close all shared connections, also those that are being opened. The client can be used again."""
+        self._closings += 1
         for connection in self._connections.values():
             connection.close()
         self._connections.clear()
@@ -164,10 +166,15 @@ class KafkaClient:
 
     async def connect(self, address: Address) -> BrokerConnection:
         """The shared connection to an address."""
+        closings = self._closings
         async with self._connecting.setdefault(address, asyncio.Lock()):
             connection = self._connections.get(address)
             if connection is None or connection.is_lost or connection.is_ending:
-                connection = self._connections[address] = await self.open(address)
+                connection = await self.open(address)
+                if closings != self._closings:
+                    connection.close()
+                    raise UnavailableError(f"{address}: the client was closed while it connected")
+                self._connections[address] = connection
             return connection
 
     async def bootstrap_addresses(self) -> Sequence[Address]:

@@ -6,6 +6,7 @@ import asyncio
 import codecs
 import struct
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
@@ -24,6 +25,7 @@ from corral.kafka.protocol.messages.cluster import (
 )
 from corral.kafka.protocol.messages.groups import FindCoordinatorResponse
 from corral.kafka.protocol.messages.security import SaslHandshakeResponse
+from corral.system.net.address import Address
 from corral.system.settings.errors import ConfigError
 from tests.support.certificates import authority, stranger, write_pem, write_trust
 from tests.support.kafka.running_broker import running_broker
@@ -221,6 +223,19 @@ def test_which_errors_are_retried():
     assert ErrorCode.UNKNOWN_TOPIC_OR_PARTITION.is_retriable
     assert not BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION).is_retriable
     assert str(BrokerError(30000, "New.")) == "New (error 30000)"
+
+
+def test_closing_ends_a_connection_that_is_being_opened():
+    connection = Mock()
+
+    class Closing(KafkaClient):
+        async def open(self, address):
+            self.close()
+            return connection
+
+    with pytest.raises(ClientError, match="closed while it connected"):
+        asyncio.run(Closing(ClientProperties()).connect(Address("127.0.0.1", 1)))
+    connection.close.assert_called_once()
 
 
 def test_a_broker_of_kafka_0_11():

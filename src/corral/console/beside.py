@@ -45,10 +45,10 @@ class ConsoleBeside:
     async def _start(self, ready: Callable[[str], object]) -> None:
         ours, theirs = socket.socketpair()
         with theirs:
+            # First, so that there is no process without a channel if this is cancelled.
+            await self._channel.open(ours)
             command = [sys.executable, "-m", "corral.console.process", str(theirs.fileno())]
             self._process = subprocess.Popen(command, pass_fds=[theirs.fileno()], stdin=subprocess.DEVNULL)
-        ours.setblocking(False)
-        await self._channel.open(ours)
         place = {name: getattr(self._place, name) for name in ("name", "coordination", "brokers")}
         settings = {name: _plain(value) for name, value in asdict(self._settings).items()}
         self._channel.tell({"settings": settings, "place": place, "is_known": self._knows})

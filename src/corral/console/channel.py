@@ -104,5 +104,7 @@ class Channel:
         self._receiving.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await self._receiving
+        # The task may not have begun.
+        self._writer.close()
         for task in self._answering:
             task.cancel()

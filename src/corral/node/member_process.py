@@ -41,10 +41,11 @@ class MemberProcess:
         """Return when the member listens. Raises StorageError, OSError, ConfigError."""
         ours, theirs = socket.socketpair()
         with theirs:
+            # First, because nobody would wait for the process if this were cancelled.
+            reader, self._writer = await asyncio.open_connection(sock=ours)
             # -P keeps the working directory out of the module path.
             command = [sys.executable, "-P", "-m", "corral.node.member_main"]
             self._process = subprocess.Popen(command, stdin=theirs.fileno())
-        reader, self._writer = await asyncio.open_connection(sock=ours)
         started: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
         self._watch = asyncio.create_task(self._follow(reader, started))
         request = pickle.dumps((self._settings, logging.getLevelName(logging.getLogger().level)))

@@ -173,7 +173,8 @@ class QuorumClient:
         except client.KeeperError as error:
             # The leader may step down for the change before its response is sent.
             with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self.zookeeper.connected(), self._session_s)
+                async with asyncio.timeout(self._session_s):
+                    await self.zookeeper.connected()
             voters = (await self._leader()).voters
             lines = {server_line(node_id, address) for node_id, address in voters.items()}
             if not lines.issuperset(joining) or any(int(node_id) in voters for node_id in leaving):

@@ -437,6 +437,7 @@ async def _wait(ask: Callable[[Callable[[], None]], T | None]) -> T:
         if answer is not None:
             return answer
         try:
-            await asyncio.wait_for(changed.wait(), _POLL_S)
+            async with asyncio.timeout(_POLL_S):
+                await changed.wait()
         except TimeoutError:
             continue

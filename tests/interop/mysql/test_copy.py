@@ -621,3 +621,15 @@ def test_two_ways(pair: tuple[Database, Database]) -> None:
         assert difference(first, second, "both_ways.t") == []
         values = dict(first.run("SELECT id, v FROM both_ways.t"))
     assert (values[1], values[2], values[10]) == ("second", "again", "kept")
+    # A repair does not take a row that is yet to come back for a fault.
+    second.run(
+        "INSERT INTO both_ways.t (id) VALUES (40)", "SET sql_log_bin = 0", "DELETE FROM both_ways.t WHERE id = 1"
+    )
+    (result,) = compare(there.settings, 0, lambda *_: None)
+    with there:
+        with closing(Repair(there.settings, 0)) as repair, pytest.raises(ReplicationError, match="task back has not"):
+            repair.correct(result)
+        with back, closing(Repair(there.settings, LIMIT_S)) as repair:
+            repair.correct(result)
+    assert difference(first, second, "both_ways.t") == []
+    assert second.run("SELECT id FROM both_ways.t WHERE id IN (1, 40)") == ((1,), (40,))

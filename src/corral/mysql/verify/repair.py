@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import closing
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
@@ -11,14 +12,17 @@ import pymysql
 from corral.mysql.errors import ConflictError, ReplicationError
 from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.servers import quoted
+from corral.mysql.sinks.database.checkpoints import read_positions
 from corral.mysql.sinks.database.row_statements import RowStatement
 from corral.mysql.sinks.database.target import Target
 from corral.mysql.source.database import Source
 from corral.mysql.source.json_types import JsonTypes
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Iterable, Mapping
 
+    from corral.mysql.binlog.positions import Position
+    from corral.mysql.schema.selection import TableName
     from corral.mysql.settings import TaskSettings
     from corral.mysql.source.database import TableReader
     from corral.mysql.verify.comparison import TableResult
@@ -62,16 +66,18 @@ class Repair:
     def correct(self, result: TableResult) -> int:
         """Correct the rows of a table. Returns how many were written; others were changed in the meantime.
 
-        Raises ReplicationError if the task is not running.
+        Raises ReplicationError if the task is not running, or the opposite one of a two-way task.
         """
         schema = self._source.schema(result.name)
         if schema is None:
             return 0
+        if self._settings.two_way:
+            self._wait_for_opposite_task(result.name)
         reader = self._source.reader(schema)
         self._types = None if self._target.server.is_mariadb else JsonTypes(self._source, schema)
         conditions = [*result.added, *result.changed, *result.missing]
         wanted = {condition: self._read(result, reader, condition) for condition in conditions}
-        self._wait_for_task()
+        self._wait(self._source, self._settings.name, lambda: [self._target.stored_position()])
         count, colliding = 0, {}
         for condition, rows in wanted.items():
             try:
@@ -86,21 +92,29 @@ class Repair:
         where = self._settings.selection.restricted(result.name, condition)
         return reader.read_where(where) if self._types is None else self._types.read_where(reader, where)
 
-    def _wait_for_task(self) -> None:
-        """Wait until the task has applied what the source has done up to now."""
-        is_mariadb = self._source.server.is_mariadb
-        end = self._source.position()
-        limit = time.monotonic() + self._patience_s
-        while True:
-            position = self._target.stored_position()
-            if position is not None and (
-                position.has(end.gtids, is_mariadb=is_mariadb) if position.has_gtids else end.place <= position.place
-            ):
-                return
-            if time.monotonic() >= limit:
-                raise ReplicationError(
-                    f"the task {self._settings.name} has not applied all changes: start it, or solve what stops it"
+    def _wait_for_opposite_task(self, name: TableName) -> None:
+        """Until it has caught up, a row that differs may be one that was written at the target."""
+        table = self._settings.selection.target(name)
+        server = self._target.server.identity
+        tasks = [task for task, at in read_positions(self._source.query, table).items() if at.server == server]
+        if tasks:
+            with closing(Source(self._settings.target)) as target:
+                # A task that was deleted may have left its position.
+                self._wait(
+                    target, " or ".join(tasks), lambda: map(read_positions(self._source.query, table).get, tasks)
                 )
+
+    def _wait(self, source: Source, task: str, positions: Callable[[], Iterable[Position | None]]) -> None:
+        """Wait until a task has applied what its source has done up to now."""
+        is_mariadb = source.server.is_mariadb
+        end = source.position()
+        limit = time.monotonic() + self._patience_s
+        while not any(
+            position.has(end.gtids, is_mariadb=is_mariadb) if position.has_gtids else end.place <= position.place
+            for position in filter(None, positions())
+        ):
+            if time.monotonic() >= limit:
+                raise ReplicationError(f"the task {task} has not applied all changes: start it, or solve what stops it")
             time.sleep(_LOOK_S)
 
     def _correct_rows(self, result: TableResult, reader: TableReader, wanted: Mapping[str, list[Any]]) -> int:

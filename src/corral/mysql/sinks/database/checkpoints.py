@@ -95,13 +95,26 @@ class PendingChange:
 def read_complete_tables(run: Callable[[str], Any], task: str) -> list[TableName]:
     """The tables of the source that a task has at the target; none if it has not begun, or the user may not know."""
     where = f"task = {text_literal(task)} AND state = {text_literal(Phase.DONE.value)}"
+    select = f"SELECT source_schema, source_table FROM {_COPIES} WHERE {where} ORDER BY 1, 2"
+    rows = _select(run, select, ER.TABLEACCESS_DENIED_ERROR)
+    return [TableName(schema.decode(), table.decode()) for schema, table in rows]
+
+
+def read_positions(run: Callable[[str], Any], table: TableName) -> dict[str, Position]:
+    """By the name of each task that copies a table of its source to this server."""
+    where = "position IS NOT NULL AND source_schema = {} AND source_table = {}".format(*map(text_literal, table))
+    rows = _select(run, f"SELECT name, position FROM {_TASKS} JOIN {_COPIES} ON task = name WHERE {where}")
+    return {name.decode(): Position.from_json(position) for name, position in rows}
+
+
+def _select(run: Callable[[str], Any], statement: str, *tolerated: int) -> Any:
+    """No rows if no task has begun at the server, or after one of the ``tolerated`` errors."""
     try:
-        rows = run(f"SELECT source_schema, source_table FROM {_COPIES} WHERE {where} ORDER BY 1, 2")
+        return run(statement)
     except pymysql.MySQLError as error:
-        if error.args[0] not in (ER.BAD_DB_ERROR, ER.NO_SUCH_TABLE, ER.TABLEACCESS_DENIED_ERROR):
+        if error.args[0] not in (ER.BAD_DB_ERROR, ER.NO_SUCH_TABLE, *tolerated):
             raise
         return []
-    return [TableName(schema.decode(), table.decode()) for schema, table in rows]
 
 
 class CheckpointStore:

@@ -62,6 +62,8 @@ def test_remedies_make_a_task_ready(kind: str, tmp_path: Path) -> None:
         lock, _ = check_task(settings)
         assert lock.remedy == "GRANT LOCK TABLES ON `shop`.* TO 'copier'@'%'"
         source.run("DROP TABLE shop.without_key")
+        (misspelt,) = check_task(replace(settings, selection=replace(settings.selection, include=("shop", "shpo"))))
+        assert (misspelt.is_error, misspelt.problem.split(",")[0]) == (False, "include: no table matches shpo")
         task = Task(source, target, "shop", include=("shop",))
         task.settings = settings
         with task:

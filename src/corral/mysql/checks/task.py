@@ -176,6 +176,12 @@ def _check_tables(settings: TaskSettings, source: Source, connection: Any, names
             f"correct include, or GRANT SELECT ON database.* TO {_user(connection)}",
             may_pass=True,
         )
+    elif unmatched := source.find_unmatched(settings.selection, names):
+        yield Finding(
+            False,
+            f"include: no table matches {some(unmatched)}, or {_user(connection)} sees none",
+            f"correct include, or GRANT SELECT ON database.* TO {_user(connection)}",
+        )
     without_key = [name for name in names if not (schema := source.cached_schema(name)) or not schema.key]
     for schema_name in sorted({name.schema for name in without_key}) if settings.first_copy else ():
         if _missing_rights(connection, schema_name, ("LOCK TABLES",)):

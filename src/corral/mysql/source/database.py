@@ -204,6 +204,16 @@ class Source:
         seconds = float(settings.get(b"binlog_expire_logs_seconds", 0))
         return seconds or float(settings.get(b"expire_logs_days", 0)) * 86400
 
+    def find_unmatched(self, selection: Selection, names: list[TableName]) -> list[str]:
+        """The patterns of ``include`` that match none of the copied tables ``names``, nor a whole database."""
+        databases = self.databases(selection)
+        alone = {pattern: replace(selection, include=(pattern,)) for pattern in selection.include}
+        return [
+            pattern
+            for pattern, each in alone.items()
+            if not any(map(each.has_whole_database, databases)) and not any(map(each.has, names))
+        ]
+
     def tables(self, selection: Selection) -> list[TableName]:
         """The tables that are copied. A table comes after those that it refers to."""
         schemas = ", ".join(map(text_literal, self.databases(selection)))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import math
 import time
 from contextlib import closing
@@ -45,6 +46,8 @@ _EXACT: Final = {
 """Expressions whose text tells all values of a kind apart. Alone, a FLOAT comes with six digits."""
 _WITHOUT_SIGNED_ZERO: Final = _EXACT | dict.fromkeys((Kind.FLOAT, Kind.DOUBLE), "{} + 0e0")
 
+log = logging.getLogger("corral.replicator")
+
 
 @dataclass(slots=True)
 class TableResult:
@@ -86,6 +89,8 @@ def compare(
             raise ReplicationError(
                 f"nothing was compared: no table of the source matches {', '.join(settings.selection.include)}"
             )
+        for pattern in source.find_unmatched(settings.selection, names):
+            log.warning("%s: nothing is compared for %s: the source shows no such table", settings.name, pattern)
         for name in names:
             yield _Comparison(source, target, settings, name, report).run(patience_s)
         limit = time.monotonic() + patience_s

@@ -20,12 +20,12 @@ def test_each_offset_is_translated_exactly() -> None:
     assert [known.to_source(offset) for offset in (0, 100, 102, 103, 104, 105, 200)] == [5, 5, 8, 9, 9, 11, 11]
 
 
-def test_kept_offsets_end_before_other_records() -> None:
-    for later, end in (((4, 4), 5), ((4, 6), 4), ((6, 6), 4), ((6, 4), 4)):
-        known = OffsetMap()
-        known.add(join([(2, 2), (3, 3)]), 4)
-        known.add(join([later]), 7)
-        assert known.kept_end == end
+def test_no_marker_follows_kept_offsets() -> None:
+    known = OffsetMap()
+    for pairs in ([(2, 2), (3, 3)], [(4, 5)], [(7, 7)]):
+        known.add(join(pairs), pairs[-1][0] + 1)
+    assert known.gaps == [(4, 5)]
+    assert known.kept_spans() == [range(2, 4)]
 
 
 def test_an_empty_partition_begins_at_the_beginning() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from corral.kafka.protocol.partitions import LATEST
@@ -19,11 +20,11 @@ from corral.move.groups import NotCopiedError, resume
 from corral.move.inventory import read_cluster, read_ends, read_topics
 from corral.move.losses import find_deleted, positions_of
 from corral.move.opposite import read_opposite
-from corral.move.state import describe_losses
+from corral.move.state import describe_losses, suspended_rules
 from corral.move.streams import read_internal_topics
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Container, Mapping, Sequence
 
     from corral.kafka.client.properties import ClientProperties
     from corral.kafka.protocol.partitions import TopicPartition
@@ -111,6 +112,7 @@ class Cutover:
             self._check_state(
                 name, {each: span for each, span in left_ends.items() if each.topic in internal}, forth, back
             )
+        created = self._read_created(read)
         steps = []
         for partition, offset in sorted(group.offsets.items()):
             if partition not in ends:
@@ -118,11 +120,19 @@ class Cutover:
                     f"{self.entering.bootstrap_servers} lacks {partition}, which {name} reads:"
                     " copy it, or leave the topic out with --topic"
                 )
-            step = left.get(partition)
+            maps = forth.get(partition), back.get(partition)
             steps.append(
-                step or self._step(name, partition, offset, ends[partition], forth.get(partition), back.get(partition))
+                left.get(partition)
+                or self._step(name, partition, offset, ends[partition], *maps, is_created=partition.topic in created)
             )
         return group, steps
+
+    def _read_created(self, topics: set[str]) -> Container[str]:
+        """Those of the topics that the move has created in the entered cluster: all, if it keeps offsets."""
+        leaving_id = read_cluster(self.leaving).cluster_id
+        if self._name in with_client(self.entering, partial(moves_from, other_id=leaving_id, keeping_offsets=True)):
+            return topics
+        return suspended_rules(with_client(self.entering, read_state).entries, self._name)
 
     def _check_logs(self, maps: Mapping[TopicPartition, OffsetMap]) -> None:
         """Raise MoveError if a log was truncated after it was copied: its offsets cannot be translated."""
@@ -186,6 +196,8 @@ class Cutover:
         ends: tuple[int, int],
         forth: OffsetMap | None,
         back: OffsetMap | None,
+        *,
+        is_created: bool,
     ) -> Step:
         first, end = ends
 
@@ -195,7 +207,7 @@ class Cutover:
         if forth is None and back is None:
             raise NotYetError(f"{partition} was not copied yet")
         try:
-            found = resume(offset, forth, back, find_own)
+            found = resume(offset, forth, back, find_own, is_created=is_created)
         except NotCopiedError:
             last = with_client(self.leaving, lambda client: client.offset(partition, LATEST))
             if offset > last:

@@ -15,7 +15,12 @@ class NotCopiedError(Exception):
 
 
 def resume(
-    offset: int, forth: OffsetMap | None, back: OffsetMap | None, find_own: Callable[[int, int], int | None]
+    offset: int,
+    forth: OffsetMap | None,
+    back: OffsetMap | None,
+    find_own: Callable[[int, int], int | None],
+    *,
+    is_created: bool = False,
 ) -> int:
     """Where a group goes on in the cluster that it enters, if it has read everything below an offset where it was.
 
@@ -27,6 +32,7 @@ def resume(
         forth: what was copied from there to the cluster that it enters, if anything was.
         back: what was copied in the other direction, if anything was.
         find_own: finds the first record between two offsets of the entered cluster that is not a copy.
+        is_created: the move has created the topic in the entered cluster.
 
     Raises NotCopiedError.
     """
@@ -42,8 +48,8 @@ def resume(
         found = max(found, copied_back)
     if back is not None and offset < back.target_end:
         found = min(found, back.to_source(offset))
-    # Older records than the first copy only count if they are copied back, as all others are.
-    older = [] if back is None else [(0, forth.target_start)]
+    # Records before the first copy may be older than the move. Those only count if they are copied back.
+    older = [(0, forth.target_start)] if is_created or back is not None else []
     for start, end in (*older, *forth.gaps):
         if start >= found:
             break

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 from corral.move.checkpoints.bindings import find_conflicts
 from corral.move.checkpoints.topic import SLOTS, fetch_progress, read_state
 from corral.move.client import MoveClient, with_client
-from corral.move.copy.loop_prevention import moves_from
+from corral.move.copy.loop_prevention import LoopPrevention, moves_from
+from corral.move.copy.reading import find_uncopied
 from corral.move.state import suspended_rules, topics_given_at
 from corral.move.topic_settings import COPIED_BY
 
@@ -38,8 +39,15 @@ async def fetch_copied_ends(source: MoveClient, target: MoveClient) -> dict[Topi
     The same move may have made ordinary copies later, with the source's own records before them. Those copies name
     their producer. Raises ClientError, MoveError.
     """
-    maps = await _fetch_opposite(source, target, keeping_offsets=True)
-    return {partition: known.kept_end for partition, known in maps.items()}
+    loop_prevention = LoopPrevention(source, target, (await target.metadata()).cluster_id)
+    ends: dict[TopicPartition, int] = {}
+    for partition, known in (await _fetch_opposite(source, target, keeping_offsets=True)).items():
+        for span in known.kept_spans():
+            # After a gap come ordinary copies whose offsets match by chance, or an earlier release has lost records.
+            is_next = span.start <= ends.get(partition, span.start)
+            if is_next or await find_uncopied(source.properties, loop_prevention, partition, span) is not None:
+                ends[partition] = max(ends.get(partition, 0), span.stop)
+    return ends
 
 
 async def find_unpromoted(source: MoveClient, target: MoveClient, topics: Iterable[Topic]) -> set[str]:

@@ -8,15 +8,16 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.errors import ClientError
 from corral.move.checkpoints.bindings import read_conflicts
+from corral.move.checkpoints.ranges import OffsetMap
 from corral.move.checkpoints.reports import write_ended
 from corral.move.checkpoints.topic import copied_until_of, read_progress, read_state
 from corral.move.client import CLIENT_ID, MoveClient, with_client
 from corral.move.copy.fetching import find_other
-from corral.move.copy.same_offsets import extend_to
+from corral.move.copy.same_offsets import extend_to, write_checkpoints
 from corral.move.errors import MoveError
 from corral.move.inventory import change_settings, read_ends, read_topics
 from corral.move.losses import positions_of
-from corral.move.state import describe_losses, moves_with
+from corral.move.state import begun_topics, describe_losses, moves_with, starts_in
 from corral.move.topic_settings import COPIED_BY
 
 if TYPE_CHECKING:
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
 
     from corral.kafka.client.properties import ClientProperties
     from corral.kafka.protocol.partitions import TopicPartition
+    from corral.move.inventory import Topic
+    from corral.move.state import Entries
 
 
 _HELD_BACK: Final = f"{CLIENT_ID}-promotion"
@@ -64,6 +67,8 @@ def promote_topics(
         if not force:
             ends = _complete_ends(source, target, list(copies), ends)
         with_client(target, partial(_extend, ends))
+        for name, topics in moves.items():
+            _complete_checkpoints(target, state, name, [copies[each] for each in begun_topics(state, name) & {*topics}])
     except (ClientError, MoveError):
         for name in copies:
             change_settings(target, name, {COPIED_BY: CLIENT_ID})
@@ -98,6 +103,18 @@ def _complete_ends(
             " `status` shows no lag"
         )
     return {partition: end for partition, (_, end) in ends.items() if partition in there}
+
+
+def _complete_checkpoints(target: ClientProperties, state: Entries, move: str, topics: Sequence[Topic]) -> None:
+    """A run may have ended between copies and their checkpoint. Once others write, only that tells what is a copy."""
+    maps, starts = read_progress(target, move, settled=True), starts_in(state, move)
+    copied = {}
+    for partition, (first, end) in read_ends(target, topics).items():
+        known = maps.get(partition, OffsetMap())
+        if known.copied_until < end:
+            spans = known.kept_spans()
+            copied[partition] = range(spans[-1].start if spans else starts.get(partition, first), end)
+    with_client(target, partial(write_checkpoints, move=move, copied=copied))
 
 
 async def _extend(ends: Mapping[TopicPartition, int], target: MoveClient) -> None:

@@ -133,7 +133,8 @@ def topics_given_at(state: Entries, topics: Collection[str], source_id: str | No
     return {move: _matching(topics, patterns_in(state, move)) for move in sorted(moves)}
 
 
-def _begun_topics(state: Entries, move: str) -> set[str]:
+def begun_topics(state: Entries, move: str) -> set[str]:
+    """The topics that a move has begun."""
     return {topic for (topic,) in state_of(state, SETTINGS, move)}
 
 
@@ -144,7 +145,7 @@ def taken_topics(state: Entries) -> set[str]:
 
 def open_topics(state: Entries, move: str, patterns: Collection[str]) -> set[str]:
     """The topics that a move has begun, unless they were promoted, or a run has accounted for their deletion."""
-    return {topic for topic in _matching(_begun_topics(state, move), patterns) if not state.get((ENDED, move, topic))}
+    return {topic for topic in _matching(begun_topics(state, move), patterns) if not state.get((ENDED, move, topic))}
 
 
 def moves_with(state: Entries, move: str, patterns: Collection[str]) -> dict[str, Collection[str]]:
@@ -152,9 +153,9 @@ def moves_with(state: Entries, move: str, patterns: Collection[str]) -> dict[str
 
     Some commands work without the name of the move, so it is easily left out. That must not hide a loss.
     """
-    own = _begun_topics(state, move)
+    own = begun_topics(state, move)
     others = sorted({key[1] for key in state if key[0] == SETTINGS} - {move})
-    found = {other: _matching(_begun_topics(state, other) - own, patterns) for other in others}
+    found = {other: _matching(begun_topics(state, other) - own, patterns) for other in others}
     return {move: patterns} | {other: topics for other, topics in found.items() if topics}
 
 
@@ -171,7 +172,7 @@ def young_topics(state: Entries, move: str, topics: Iterable[str], source_id: st
     """Those of the source's topics that a move has not come across, although an earlier look would have found them."""
     given = [pattern for (pattern,), cluster in state_of(state, PATTERN, move).items() if cluster == (source_id or "")]
     # Older versions have begun topics without storing their starts.
-    seen = _begun_topics(state, move) | {topic for (topic,) in state_of(state, STARTS, move)}
+    seen = begun_topics(state, move) | {topic for (topic,) in state_of(state, STARTS, move)}
     return set(_matching(topics, given)) - seen
 
 

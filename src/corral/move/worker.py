@@ -34,6 +34,7 @@ from corral.move.client import MoveClient
 from corral.move.copy.copier import Copier, CopyContext, Counts
 from corral.move.copy.loop_prevention import LoopPrevention
 from corral.move.copy.pace import Pace
+from corral.move.copy.reading import find_uncopied
 from corral.move.copy.same_offsets import SameOffsetsCopier
 from corral.move.copy.time_rules import TimeRules
 from corral.move.copy.writing import TakenOverError
@@ -57,6 +58,7 @@ from corral.move.state import (
     LOST_TOPIC,
     REPORT_S,
     Report,
+    begun_topics,
     choose_starts,
     describe_accepted,
     describe_losses,
@@ -141,6 +143,10 @@ class Worker:
         """Why a topic cannot continue from its checkpoints."""
         self._obstacles: dict[str, str] = {}
         """Why a topic is not copied now."""
+        self._late: dict[str, str] = {}
+        """Messages about records of topics that are left out because they do not keep offsets."""
+        self._passed: dict[TopicPartition, int] = {}
+        """Below these offsets, such topics have nothing to copy."""
         self._failures: dict[TopicPartition, str] = {}
         """Why a partition is not complete."""
         self._unread: list[str] = []
@@ -177,7 +183,7 @@ class Worker:
 
     def missing(self) -> list[str]:
         """After :meth:`run`: a message for everything that it should have copied and has not."""
-        messages = [*self._obstacles.values(), *self._failures.values()]
+        messages = [*self._obstacles.values(), *self._late.values(), *self._failures.values()]
         if self._once and not self._is_complete:
             messages.append("the run was stopped before its end: run it again")
         return [*messages, *self._unread, *self._lost]
@@ -391,6 +397,28 @@ class Worker:
             self._unread = [f"{describe_open(*each)}: run it again when that has ended" for each in hidden.items()]
             self._unread += describe_absent(self._source, self._patterns, plan.topics)
         self._assign_slots(starts, plan.obstacles)
+        elsewhere = taken_topics(state) - begun_topics(state, self._name)
+        await self._find_late(source, target, plan, (others & self._ended_copies) - elsewhere - self._conflicts.keys())
+
+    async def _find_late(self, source: MoveClient, target: MoveClient, plan: Plan, topics: Container[str]) -> None:
+        """Name the records that these topics have got since they were promoted, or copied in another way."""
+        ends = {each: span for each, span in plan.ends.items() if each.topic in topics}
+        slots = {slot_of(*each) for each, (_, end) in ends.items() if self._passed.get(each, 0) < end}
+        copied = copied_until_of(await fetch_progress(target, self._name, slots, settled=True))
+        loop_prevention = LoopPrevention(source, target, (await target.metadata()).cluster_id)
+        late = {}
+        for each, (first, end) in sorted(ends.items()):
+            start = max(first, *(known.get(each, 0) for known in (copied, self._copied_ends, self._passed)))
+            found = await find_uncopied(self._source, loop_prevention, each, range(start, end))
+            self._passed[each] = end if found is None else found
+            if found is not None:
+                late[each.topic] = (
+                    f"the target lacks records of {each.topic}, which does not keep offsets there: copy them in a run"
+                    f" with --name {self._name} --topic {each.topic}, and without --keep-offsets"
+                )
+        for topic in sorted(late.keys() - self._late.keys()):
+            log.error("%s", late[topic])
+        self._late = late
 
     async def _leave_out_copies(self, source: MoveClient, target: MoveClient, plan: Plan) -> None:
         """What the opposite move copies with its offsets must not return, also if it begins after this run."""
@@ -544,7 +572,7 @@ class Worker:
     ) -> None:
         problems = [str(error) for copier in self._copiers.values() for error in copier.failed.values()]
         problems += [copier.problem for copier in self._copiers.values() if copier.problem is not None]
-        problems += self._obstacles.values()
+        problems += [*self._obstacles.values(), *self._late.values()]
         if self._problem is not None:
             problems.append(self._problem)
         report = Report(sorted(self._copiers), rates or {}, sorted(set(problems)), tuple(self._patterns))

@@ -714,9 +714,61 @@ def test_own_records_come_behind_all_offsets_of_the_source(brokers, monkeypatch,
     assert target.records(name)[-1].offset == 11
     # A producer that has not moved yet. The move back must not take everything before its copy for copies.
     write(source, name, ["late"])
+    keeping = "run", "--once", "--keep-offsets"
+    assert f"Error: the target lacks records of {name}" in move(brokers, name, *keeping, status=1)
     assert "1 record copied" in move(brokers, name, "run", "--once")
+    create_group(source, "classic", name, (name, 0), 12)
+    assert "from 12 to 11" in move(brokers, name, "cutover", name)
     assert "1 record copied" in move((target, source), name, "run", "--once")
     assert "the same, 12 and 12 records" in move(brokers, name, "verify")
+    # What the move back has copied is not missing.
+    move(brokers, name, *keeping)
+
+
+def test_kept_copies_without_a_checkpoint_are_not_copied_again(brokers, monkeypatch):
+    source, target = brokers
+    source.create_topic("unnoted")
+    write(source, "unnoted", range(5))
+    with monkeypatch.context() as patch:
+        patch.setattr(same_offsets, "write_checkpoints", None)
+        move(brokers, "unnoted", "run", "--once", "--keep-offsets", status=1)
+    move(brokers, "unnoted", "promote")
+    for ends in ((target, source), brokers):
+        assert "0 records copied" in move(ends, "unnoted", "run", "--once")
+
+
+def test_kept_copies_after_a_loss_of_an_earlier_release_do_not_return(brokers):
+    source, target = brokers
+    source.create_topic("gapped")
+    write(source, "gapped", range(3))
+    move(brokers, "gapped", "run", "--once", "--keep-offsets")
+    write(source, "gapped", range(3, 7))
+    delete_records(source, ("gapped", 0), 5)
+    move(brokers, "gapped", "run", "--once", status=1)
+    # That release began a new checkpoint at the source's first offset.
+    for offsets in (range(3), range(5, 7)):
+        copied = {partitions.TopicPartition("gapped", 0): offsets}
+        with_client(endpoint(target), partial(same_offsets.write_checkpoints, move="gapped", copied=copied))
+    move(brokers, "gapped", "promote", "--force")
+    wait_until(lambda: not settings_of(target, "gapped").get("corral.copied.by"))
+    write(target, "gapped", ["own"])
+    # An ordinary copy that gets the same offset by chance, behind the target's own record.
+    write(source, "gapped", ["lost", "late"])
+    delete_records(source, ("gapped", 0), 8)
+    move(brokers, "gapped", "run", "--once", status=1)
+    assert target.records("gapped")[-1].offset == 8
+    assert "1 record copied" in move((target, source), "gapped", "run", "--once")
+
+
+def test_a_group_reads_records_that_came_before_the_first_copy(brokers):
+    source, target = brokers
+    source.create_topic("ahead")
+    move(brokers, "ahead", "run", "--once")
+    write(target, "ahead", ["own"])
+    write(source, "ahead", ["late"])
+    move(brokers, "ahead", "run", "--once")
+    create_group(source, "classic", "ahead", ("ahead", 0), 1)
+    assert "from 1 to 0" in move(brokers, "ahead", "cutover", "ahead")
 
 
 @pytest.mark.parametrize(("name", "options"), [("return-plain", []), ("return-kept", ["--keep-offsets"])])

@@ -7,6 +7,7 @@ sides. So the map consists of ranges without a gap on either side, and each offs
 from __future__ import annotations
 
 from bisect import bisect_right
+from itertools import takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
@@ -38,8 +39,11 @@ class OffsetMap:
 
     def add(self, ranges: Iterable[CopiedRange], copied_until: int) -> None:
         """Record what one transaction has copied after everything else."""
-        # The marker at the end of the transaction before has an offset, too.
-        expected = self.target_end + 1 if self._ranges else None
+        expected = None
+        if self._ranges:
+            # The marker of the transaction before has an offset, too. Copies that keep their offsets have no marker.
+            last = self._ranges[-1]
+            expected = self.target_end + (last.source != last.target)
         for each in ranges:
             if expected is not None and each.target > expected:
                 self.gaps.append((self.target_end, each.target))
@@ -59,15 +63,10 @@ class OffsetMap:
         """The offset of the target after the last copied record; 0 if there is none."""
         return self._ranges[-1].target + self._ranges[-1].length if self._ranges else 0
 
-    @property
-    def kept_end(self) -> int:
-        """The offset after the first copies, as far as they have kept their offsets and nothing lies between them."""
-        end = 0
-        for index, each in enumerate(self._ranges):
-            if each.source != each.target or (index and each.target > end):
-                break
-            end = max(end, each.target + each.length)
-        return end
+    def kept_spans(self) -> list[range]:
+        """The offsets of the first copies, as far as they are the same on both sides."""
+        kept = takewhile(lambda each: each.source == each.target, self._ranges)
+        return [range(each.target, each.target + each.length) for each in kept]
 
     def target_spans(self) -> list[tuple[int, int]]:
         """The first and the next offset of each stretch of the target that has only copies and their markers."""

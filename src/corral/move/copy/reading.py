@@ -86,6 +86,24 @@ async def reading(
         await asyncio.wait([task])
 
 
+async def find_uncopied(
+    source: ClientProperties, loop_prevention: LoopPrevention, partition: TopicPartition, offsets: range
+) -> int | None:
+    """An offset at or before the first record that a copier would take from these. Raises ClientError, MoveError."""
+    options = ReadOptions({partition: offsets.stop}, loop_prevention=loop_prevention, keeps_offsets=True)
+    position = offsets.start
+    if offsets:
+        async with reading(source, {partition: position}, options) as reader:
+            while position < offsets.stop:
+                for chunk in await reader.next(PAUSE_S):
+                    if chunk.batches:
+                        return position
+                    position = chunk.position
+                    if position >= chunk.end and not chunk.deleted:
+                        return None
+    return None
+
+
 class Reader:
     """Reads partitions, with one request at a time to each broker that leads some of them."""
 

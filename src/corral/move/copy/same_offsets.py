@@ -19,7 +19,7 @@ from corral.kafka.protocol.partitions import LATEST, TopicPartition
 from corral.kafka.records.batch import MAGIC, NO_PRODUCER, NO_TIMESTAMP, BatchHeader, pack_batch
 from corral.kafka.records.keyed import keyed_batch
 from corral.move.checkpoints.ranges import CopiedRange
-from corral.move.checkpoints.topic import entry, fetch_progress
+from corral.move.checkpoints.topic import entry, fetch_progress, slot_of
 from corral.move.client import MoveClient
 from corral.move.copy.copier import Copier
 from corral.move.copy.loop_prevention import record_copies
@@ -70,13 +70,8 @@ class SameOffsetsCopier(Copier):
         finally:
             for task in writing:
                 task.cancel()
-        entries = []
-        for chunk in chunks:
-            first = min(self.starts[chunk.partition], chunk.position)
-            ranges = [CopiedRange(first, first, chunk.position - first)]
-            entries.append(entry(self._context.name, *chunk.partition, [ranges], chunk.position))
-        progress = keyed_batch(entries, time.time_ns() // 1_000_000)
-        await _produce(client, TopicPartition(PROGRESS_TOPIC, self._slot), progress)
+        copied = {chunk.partition: range(self.starts[chunk.partition], chunk.position) for chunk in chunks}
+        await write_checkpoints(client, self._context.name, copied)
         for chunk in chunks:
             self._positions[chunk.partition] = chunk.position
             self._checkpointed.add(chunk.partition)
@@ -93,6 +88,17 @@ class SameOffsetsCopier(Copier):
             self._counts.bytes[chunk.partition.topic] += len(batch.data)
         if not chunk.batches or BatchHeader.at(chunk.batches[-1].data).last_offset + 1 < chunk.position:
             await extend_to(client, chunk.partition, chunk.position)
+
+
+async def write_checkpoints(client: MoveClient, move: str, copied: Mapping[TopicPartition, range]) -> None:
+    """Store that these offsets are copied. Raises ClientError, MoveError."""
+    entries: dict[int, list[tuple[bytes, bytes]]] = {}
+    for partition, offsets in copied.items():
+        first = min(offsets.start, offsets.stop)
+        ranges = [CopiedRange(first, first, len(offsets))]
+        entries.setdefault(slot_of(*partition), []).append(entry(move, *partition, [ranges], offsets.stop))
+    for slot, found in entries.items():
+        await _produce(client, TopicPartition(PROGRESS_TOPIC, slot), keyed_batch(found, time.time_ns() // 1_000_000))
 
 
 async def extend_to(client: MoveClient, partition: TopicPartition, end: int) -> None:

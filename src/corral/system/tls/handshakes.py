@@ -110,7 +110,7 @@ class Acceptor:
             self._loop.remove_reader(self._listening)
 
     def close(self) -> None:
-        """Stop listening, and and give up the handshakes that are not complete."""
+        """Stop listening, and give up the handshakes that are not complete."""
         self.stop()
         self._listening.close()
         for task in self._running.values():

@@ -9,6 +9,7 @@ import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -26,7 +27,9 @@ from corral.client import (
 )
 from corral.jute.ops import OpCode
 from corral.testing import Address, Server
+from tests.support.controlled_time import block_for, fast_forward, run_in_controlled_time
 from tests.support.interop.gate import Gate
+from tests.support.waiting import wait_until
 from tests.support.zookeeper.client_peer import (
     PATIENCE_S,
     Peer,
@@ -37,6 +40,8 @@ from tests.support.zookeeper.client_peer import (
     welcome,
     znode_body,
 )
+from tests.support.zookeeper.in_process import ManualClock
+from tests.support.zookeeper.in_thread import running
 
 
 @pytest.fixture
@@ -114,23 +119,26 @@ async def ended(calls: list[asyncio.Future[Any]], *ways: type[BaseException]) ->
 
 def test_calls_to_a_server_that_hangs_end_and_so_does_the_close() -> None:
     async def main() -> None:
-        with Server(minSessionTimeout=100, tickTime=50) as server:
-            async with client(server.address, session_timeout=0.2) as zk:
+        with Server() as server:
+            async with client(server.address, session_timeout=10) as zk:
                 await zk.create("/a")
                 server.pause()
                 lost = asyncio.create_task(zk.lost())
                 calls = everything(zk)
-                await ended(calls)
-                await lost
+                with fast_forward():
+                    await ended(calls)
+                    await lost
                 server.resume()
                 await zk.connected()
                 await zk.get("/zookeeper")
                 server.pause()
                 last = everything(zk)
+                with fast_forward():
+                    await zk.close()
             await ended(last, ClientClosedError)
             server.resume()
 
-    asyncio.run(main())
+    run_in_controlled_time(main())
 
 
 def test_calls_to_a_server_that_dies_end_and_go_on_when_it_is_back() -> None:
@@ -370,16 +378,18 @@ def test_helix_962_a_request_that_ends_every_connection_is_not_repeated_for_ever
 
 
 @pytest.mark.slow
-def test_kazoo_632_a_session_outlives_a_program_that_keeps_the_loop_busy() -> None:
+def test_kazoo_632_a_session_outlives_a_program_that_keeps_the_loop_busy(tmp_path: Path) -> None:
     async def main() -> None:
-        with Server(minSessionTimeout=100, tickTime=50) as server:
-            async with client(server.address, session_timeout=1.2) as zk:
+        clock = ManualClock()
+        with running(tmp_path, clock=clock, tick_time_ms=100) as server:
+            async with client(f"127.0.0.1:{server.port}", session_timeout=2) as zk:
                 await zk.create("/e", ephemeral=True)
                 session, states = zk.session, list[State]()
                 zk.on_state(states.append)
                 # Three session timeouts without a look at the network.
-                time.sleep(3.6)
-                assert (await zk.get("/e")).stat.ephemeral_owner == server.sessions()[0].id
+                block_for(6, clock)
+                owner = (await zk.get("/e")).stat.ephemeral_owner
+                assert server.call(lambda each: list(each.tracker.sessions)) == [owner]
                 assert zk.session is session
                 assert states == []
 
@@ -390,12 +400,13 @@ def test_kazoo_632_a_session_outlives_a_program_that_keeps_the_loop_busy() -> No
 def test_without_the_heartbeat_such_a_session_is_lost_and_that_is_told() -> None:
     async def main() -> None:
         with Server(minSessionTimeout=50, tickTime=25) as server:
-            async with client(server.address, session_timeout=0.1, heartbeat=False) as zk:
+            async with client(server.address, session_timeout=2, heartbeat=False) as zk:
                 first = zk.session
                 assert first is not None
                 lost = asyncio.create_task(zk.lost())
                 await asyncio.sleep(0)
-                time.sleep(0.3)
+                # This blocks the loop.
+                wait_until(lambda: not server.sessions(), "the session expires")
                 await lost
                 assert first.has_ended
                 await zk.connected()
@@ -415,7 +426,7 @@ def test_an_idle_client_pings() -> None:
             with contextlib.suppress(asyncio.CancelledError):
                 await reading
 
-    asyncio.run(main())
+    run_in_controlled_time(main())
 
 
 def test_pings_alone_keep_a_busy_connection_s_time() -> None:

@@ -22,6 +22,7 @@ from corral.client import (
 from corral.client.errors import AuthFailedError, NotSent
 from corral.jute.ops import OpCode, Xid
 from corral.jute.records import AuthPacket, SetWatches2
+from tests.support.controlled_time import run_in_controlled_time
 from tests.support.zookeeper.client_peer import (
     PASSWORD,
     REFUSAL,
@@ -59,7 +60,7 @@ def test_a_server_that_does_not_answer_is_named() -> None:
             with pytest.raises(ConnectionLoss, match=f"{peer.address}: has not answered yet"):
                 await zk.start()
 
-    asyncio.run(main())
+    run_in_controlled_time(main())
 
 
 def test_zookeeper_4921_and_4923_a_first_connection_is_given_up_in_time() -> None:
@@ -76,7 +77,7 @@ def test_zookeeper_4921_and_4923_a_first_connection_is_given_up_in_time() -> Non
                 await zk.get("/")
             assert len(asyncio.all_tasks()) == 1
 
-    asyncio.run(main())
+    run_in_controlled_time(main())
 
 
 def test_a_new_session_that_is_refused_is_asked_for_again() -> None:
@@ -391,7 +392,7 @@ def test_kazoo_42_aiozk_28_servers_that_are_behind_us_for_ever_end_the_session()
             assert set(handshakes[1:-1]) == {1000}
             assert handshakes[-1] == 0
 
-    asyncio.run(main())
+    run_in_controlled_time(main())
 
 
 def test_zookeeper_4508_a_session_ends_by_our_own_clock_when_all_servers_are_gone() -> None:
@@ -408,7 +409,7 @@ def test_zookeeper_4508_a_session_ends_by_our_own_clock_when_all_servers_are_gon
             assert zk.state is State.LOST
             assert zk.session is None
 
-    asyncio.run(main())
+    run_in_controlled_time(main())
 
 
 def test_calls_without_a_connection_end_in_time_and_say_that_they_were_not_sent() -> None:
@@ -425,7 +426,7 @@ def test_calls_without_a_connection_end_in_time_and_say_that_they_were_not_sent(
                 with pytest.raises(NotSent, match="authentication with digest"):
                     await zk.add_auth("digest", "a:b")
 
-    asyncio.run(main())
+    run_in_controlled_time(main())
 
 
 def test_a_server_that_says_nothing_any_more_is_left() -> None:
@@ -441,7 +442,7 @@ def test_a_server_that_says_nothing_any_more_is_left() -> None:
             assert (await reading).data == b"data"
             peer.look_after(second)
 
-    asyncio.run(main())
+    run_in_controlled_time(main())
 
 
 # States
@@ -687,7 +688,7 @@ def test_a_server_that_does_not_answer_the_close_is_not_waited_for_long() -> Non
                     await call
             assert zk.state is State.CLOSED
 
-    asyncio.run(main())
+    run_in_controlled_time(main())
 
 
 @pytest.mark.parametrize("is_coroutine", [False, True])

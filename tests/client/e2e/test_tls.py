@@ -141,10 +141,10 @@ def test_a_busy_program_keeps_its_session_as_long_as_it_lasts(certificate: tuple
         with Server(minSessionTimeout=100, tickTime=50) as server:
             async with (
                 Proxy(server.port, certificate) as address,
-                client(address, trusting(certificate[1]), session_timeout=1.0) as zk,
+                client(address, trusting(certificate[1]), session_timeout=6) as zk,
             ):
                 session = zk.session
-                time.sleep(0.5)
+                time.sleep(3)
                 await zk.sync()
                 assert zk.session is session
 

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import time
+from pathlib import Path
 
 import pytest
 
 from corral.client import EventKind, State, connect
-from corral.testing import Address, Server
+from corral.testing import Address
+from tests.support.controlled_time import block_for
 from tests.support.zookeeper.client_peer import PATIENCE_S
+from tests.support.zookeeper.in_process import ManualClock
+from tests.support.zookeeper.in_thread import running
 
 uvloop = pytest.importorskip("uvloop")
 
@@ -32,12 +35,13 @@ def test_life_on_uvloop(zookeeper_shared: Address) -> None:
 
 
 @pytest.mark.slow
-def test_the_heartbeat_on_uvloop() -> None:
+def test_the_heartbeat_on_uvloop(tmp_path: Path) -> None:
     async def main() -> None:
-        with Server(minSessionTimeout=100, tickTime=50) as server:
-            async with asyncio.timeout(PATIENCE_S), connect(server.address, session_timeout=1.2) as zk:
+        clock = ManualClock()
+        with running(tmp_path, clock=clock, tick_time_ms=100) as server:
+            async with asyncio.timeout(PATIENCE_S), connect(f"127.0.0.1:{server.port}", session_timeout=2) as zk:
                 session = zk.session
-                time.sleep(2.4)
+                block_for(4, clock)
                 await zk.sync()
                 assert zk.session is session
 

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
+from corral.system.clock import Clock
 from corral.system.disk.filesystem import REAL, FileSystem
 from corral.system.program import run_on_fast_loop
 from corral.zookeeper.server.config import ServerConfig
@@ -22,12 +23,12 @@ T = TypeVar("T")
 class Running:
     """A server on a thread of its own. ``stop`` or the end of :func:`running` ends it."""
 
-    def __init__(self, config: ServerConfig, filesystem: FileSystem) -> None:
+    def __init__(self, config: ServerConfig, filesystem: FileSystem, clock: Clock | None = None) -> None:
         self._started: Future[None] = Future()
         self._stop: asyncio.Event
         self._loop: asyncio.AbstractEventLoop
         self.server: Server
-        self._thread = threading.Thread(target=lambda: run_on_fast_loop(self._serve(config, filesystem)))
+        self._thread = threading.Thread(target=lambda: run_on_fast_loop(self._serve(config, filesystem, clock)))
         self._thread.start()
         try:
             self._started.result(30)
@@ -35,10 +36,10 @@ class Running:
             self._thread.join()
             raise
 
-    async def _serve(self, config: ServerConfig, filesystem: FileSystem) -> int:
+    async def _serve(self, config: ServerConfig, filesystem: FileSystem, clock: Clock | None) -> int:
         self._loop = asyncio.get_running_loop()
         self._stop = asyncio.Event()
-        self.server = Server(config, filesystem=filesystem)
+        self.server = Server(config, filesystem=filesystem, clock=clock)
         try:
             await self.server.start()
         except BaseException as error:
@@ -77,14 +78,16 @@ class Running:
 
 
 @contextmanager
-def running(data_dir: Path, filesystem: FileSystem = REAL, **settings: Any) -> Iterator[Running]:
+def running(
+    data_dir: Path, filesystem: FileSystem = REAL, *, clock: Clock | None = None, **settings: Any
+) -> Iterator[Running]:
     """A running server on any port; stopped at the end if it still runs."""
     everything: dict[str, Any] = (
         {"data_dir": data_dir, "client_port": 0, "client_port_address": "127.0.0.1"}
         | {"tick_time_ms": 200, "four_letter_words": frozenset({ALL_WORDS})}
         | settings
     )
-    server = Running(ServerConfig(**everything), filesystem)
+    server = Running(ServerConfig(**everything), filesystem, clock)
     try:
         yield server
     finally:

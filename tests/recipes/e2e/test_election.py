@@ -11,6 +11,7 @@ import pytest
 from corral.client import Acl, Client, ClientClosedError, NoAuthError, connect
 from corral.client.errors import TransactionError
 from corral.recipes import CURATOR, Election, LeaderLatch, Lock, OwnershipLostError
+from tests.support.controlled_time import fast_forward, run_in_controlled_time
 from tests.support.zookeeper.owners import check_ledger, open_ledger, own, records, until_children
 
 if TYPE_CHECKING:
@@ -441,23 +442,30 @@ def test_curator_696_old_znode_makes_no_leader(zookeeper_server: Any) -> None:
     async def main() -> None:
         address = zookeeper_server.address
         async with (
-            connect(address, session_timeout=0.4) as zk,
-            connect(address) as other,
+            connect(address, session_timeout=10, backoff_max=0.2) as zk,
+            connect(address, session_timeout=60, backoff_max=0.2) as other,
             LeaderLatch(zk, "/leader") as latch,
         ):
             journal = Journal(latch)
             former = await latch.wait()
             # The service keeps the session and its znode, while the client knows that it has ended.
             await asyncio.to_thread(zookeeper_server.stop)
-            await journal.reaches(True, False)
+            with fast_forward():
+                await journal.reaches(True, False)
             await asyncio.to_thread(zookeeper_server.start)
+            await zk.connected()
+            # The latch has decided when it either leads or waits for the old znode.
+            while journal.told == [True, False] and not await zk.has_watches(former.path):
+                await asyncio.sleep(0.005)
+            assert journal.told == [True, False]
+            await asyncio.to_thread(zookeeper_server.expire_session, former.session.id)
             present = await latch.wait()
             assert present.path != former.path
             assert present.session is zk.session
             assert present.token > former.token
             assert [f"/leader/{name}" for name in await other.get_children("/leader")] == [present.path]
 
-    run(main())
+    run_in_controlled_time(main())
 
 
 def test_curator_724_latch_recovers_when_its_path_is_gone(zookeeper_shared: Address) -> None:

@@ -17,6 +17,7 @@ from corral.client.errors import BadArgumentsError, NoNodeError
 from corral.client.operations.requests import Requests
 from corral.recipes import CURATOR, KAZOO, Lock, OwnershipLostError, ReadWriteLock
 from corral.recipes.locks.acquisition import Acquisition
+from tests.support.controlled_time import fast_forward, run_in_controlled_time
 from tests.support.paths import REPOSITORY
 from tests.support.zookeeper.forced_faults import Fault, faulty_client
 from tests.support.zookeeper.owners import check_ledger, open_ledger, own, records, until_children
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     from corral.recipes import Dialect, Held
     from corral.testing import Address
 
-SHORT_SESSION_S = 0.4
+SHORT_SESSION_S = 1.8
 
 
 async def queued(client: Client, number: int, path: str = "/lock") -> list[str]:
@@ -725,14 +726,15 @@ def test_waits_for_a_service_that_is_away(zookeeper_server: Any) -> None:
     """Also when the session has ended meanwhile, and calls end for want of a connection."""
 
     async def main() -> None:
-        async with connect(zookeeper_server.address, session_timeout=0.1, backoff_max=0.05) as zk:
+        async with connect(zookeeper_server.address, session_timeout=6, backoff_max=0.2) as zk:
             await asyncio.to_thread(zookeeper_server.stop)
             waiting = [asyncio.create_task(each) for each in (Lock(zk, "/a").acquire(), Lock(zk, "/b").try_acquire())]
-            await zk.lost()
-            # Twice as long as a call waits for a connection.
-            for _ in range(2):
-                with pytest.raises(ConnectionLoss):
-                    await zk.exists("/")
+            with fast_forward():
+                await zk.lost()
+                # Twice as long as a call waits for a connection.
+                for _ in range(2):
+                    with pytest.raises(ConnectionLoss):
+                        await zk.exists("/")
             assert not any(task.done() for task in waiting)
             await asyncio.to_thread(zookeeper_server.start)
             for task in waiting:
@@ -740,7 +742,7 @@ def test_waits_for_a_service_that_is_away(zookeeper_server: Any) -> None:
                 assert held is not None
                 await held.release()
 
-    run(main())
+    run_in_controlled_time(main())
 
 
 def test_attempts_that_timed_out_leave_nothing_in_memory(zookeeper_shared: Address) -> None:

@@ -9,6 +9,7 @@ import pytest
 
 from corral.client import Client, ClientClosedError, ConnectionLoss, SessionExpired, connect
 from corral.recipes import CURATOR, KAZOO, Held, OwnershipLostError, Semaphore
+from tests.support.controlled_time import fast_forward, run_in_controlled_time
 from tests.support.zookeeper.forced_faults import Fault, at_every_request, faulty_client
 from tests.support.zookeeper.owners import until_children
 
@@ -165,15 +166,20 @@ def test_curator_595_permits_of_a_lost_session_come_back(zookeeper_server: Any) 
 
     async def main() -> None:
         address = zookeeper_server.address
-        async with connect(address, session_timeout=0.4) as zk, connect(address) as other:
+        async with (
+            connect(address, session_timeout=10, backoff_max=0.2) as zk,
+            connect(address, session_timeout=60, backoff_max=0.2) as other,
+        ):
             semaphore = Semaphore(zk, "/limit", 1)
             held = await semaphore.acquire()
             waiting = asyncio.create_task(Semaphore(other, "/limit", 1).acquire())
             await until_children(other, "/limit-__lock__", lambda names: len(names) == 1)
             await asyncio.to_thread(zookeeper_server.stop)
-            await held.lost()
+            with fast_forward():
+                await held.lost()
             assert held.is_lost
             await asyncio.to_thread(zookeeper_server.start)
+            await asyncio.to_thread(zookeeper_server.expire_session, held.session.id)
             successor = await waiting
             assert successor.token > held.token
             mine = asyncio.create_task(semaphore.acquire())
@@ -183,7 +189,7 @@ def test_curator_595_permits_of_a_lost_session_come_back(zookeeper_server: Any) 
             await (await mine).release()
             await permits_in_use(other, 0)
 
-    run(main())
+    run_in_controlled_time(main())
 
 
 @pytest.mark.slow

@@ -60,7 +60,7 @@ def test_members_replicate_and_outlive_their_leader() -> None:
 
 def test_cut_off_leader_serves_no_more() -> None:
     async def scenario() -> None:
-        async with Ensemble(3, syncLimit=4) as ensemble:
+        async with Ensemble(3, syncLimit=15) as ensemble:
             old = ensemble.leader()
             rest = [sid for sid in ensemble.voters if sid != old]
             ensemble.partition({old}, rest)

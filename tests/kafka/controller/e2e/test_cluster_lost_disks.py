@@ -56,8 +56,11 @@ def test_a_cluster_that_has_lost_all_disks_starts_again(tmp_path: Path) -> None:
         async with broker_cluster(tmp_path, brokers=2) as cluster:
             await cluster.create("t", replicas=2)
             await until(lambda: cluster.is_whole("t"))
+            # Both are dead before a session ends, so that neither has time to find itself the only one in sync.
             for broker in (1, 2):
-                await cluster.kill(broker, session_ends=True)
+                await cluster.kill(broker)
+            for broker in (1, 2):
+                await cluster.sessions.pop(broker).close()
                 shutil.rmtree(tmp_path / f"logs-{broker}")
             timeout = {"zookeeper_session_timeout_ms": 1000}
             await asyncio.gather(cluster.start(1, **timeout), cluster.start(2, **timeout))

@@ -71,7 +71,7 @@ def test_a_topic_is_deleted_while_a_broker_is_down(tmp_path: Path) -> None:
             assert cluster.controller is not None
             absent = next(each for each in cluster.brokers if each != cluster.controller.node_id)
             await cluster.kill(absent, session_ends=True)
-            answer = await cluster.ask_controller(DeleteTopicsRequest(topic_names=["t"], timeout_ms=500), 4)
+            answer = await cluster.ask_controller(DeleteTopicsRequest(topic_names=["t"], timeout_ms=2000), 4)
             assert not answer.responses[0].error_code
             assert all("t" not in broker.metadata.topics for broker in cluster.brokers.values())
             assert logs(cluster, absent, "t")

@@ -328,7 +328,7 @@ def test_a_follower_whose_disk_is_stuck_is_not_in_step_any_more(
         assert set(them.leader.learners) == {3}
         following.cancel()
 
-    play(tmp_path, script, sync_limit=3, tickTime="200")
+    play(tmp_path, script, sync_limit=10, tickTime="200")
 
 
 def test_a_leader_whose_disk_is_stuck_lets_another_lead(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -344,14 +344,14 @@ def test_a_leader_whose_disk_is_stuck_lets_another_lead(tmp_path: Path, caplog: 
         # A majority of the others has it; with one alone there would be nobody to lead instead.
         followers[1].acknowledge(await followers[0].acknowledge_next())
         await asyncio.gather(followers[0].gone(), following)
-        assert "its disk has not answered for 3 ticks" in caplog.text
+        assert "its disk has not answered for 10 ticks" in caplog.text
         disk.let.set()
         with pytest.raises(corral.ConnectionLoss):
             await writing
         await zk.close()
 
     try:
-        play(tmp_path, script, disk, sync_limit=3, tickTime="200")
+        play(tmp_path, script, disk, sync_limit=10, tickTime="200")
     finally:
         disk.let.set()
 

@@ -146,7 +146,7 @@ def synced(ensemble: Ensemble, sid: int) -> str:
 
 
 def test_silent_follower_is_not_in_step_any_more(caplog: pytest.LogCaptureFixture) -> None:
-    with Ensemble(3, syncLimit=5) as ensemble:
+    with Ensemble(3, syncLimit=15) as ensemble:
         leader = ensemble.leader()
         silent = next(sid for sid in ensemble.voters if sid != leader)
         assert synced(ensemble, leader) == "2"

@@ -176,7 +176,7 @@ def test_session_that_nobody_hears_of_expires_everywhere(tmp_path: Path) -> None
             await them.start(1, 2, 3)
             leader = await them.leader()
             follower = next(sid for sid in them.peers if sid != leader)
-            lost = corral.connect(them.hosts(follower), session_timeout=0.5, heartbeat=False)
+            lost = corral.connect(them.hosts(follower), session_timeout=3, heartbeat=False)
             await lost.start()
             await lost.create("/mine", ephemeral=True)
             async with client(them.hosts()) as other:

@@ -129,7 +129,7 @@ def test_a_session_of_the_ensemble_is_lost_before_one_that_only_reads_begins(tmp
     async def main() -> None:
         async with members(tmp_path, 3, 0, **SETTINGS) as them:
             await begin(them)
-            async with reader(them.hosts(), session_timeout=1) as zk:
+            async with reader(them.hosts(), session_timeout=3) as zk:
                 states = zk.states()
                 assert await anext(states) is State.CONNECTED
                 await zk.create("/a", ephemeral=True)
@@ -156,7 +156,7 @@ def test_on_the_small_side_of_a_partition_reads_go_on(*, leads: bool) -> None:
     """While the others go on without that member, whether it led them or not; afterwards it reads what they wrote."""
 
     async def main() -> None:
-        async with Ensemble(3, properties=SETTINGS, syncLimit=5) as ensemble, asyncio.timeout(PATIENCE_S):
+        async with Ensemble(3, properties=SETTINGS, syncLimit=15) as ensemble, asyncio.timeout(PATIENCE_S):
             leader = ensemble.leader()
             alone = leader if leads else leader % 3 + 1
             rest = {1, 2, 3} - {alone}

@@ -21,6 +21,7 @@ from corral.zookeeper.tree.acl import READ_ONLY_ACL
 from tests.support.faulty_disk import FailingFileSystem, disk_full, input_output_error
 from tests.support.hanging_disk import HangingFileSystem
 from tests.support.waiting import wait_until
+from tests.support.zookeeper.in_process import ManualClock
 from tests.support.zookeeper.in_thread import Running, running
 from tests.support.zookeeper.raw import (
     PING,
@@ -351,11 +352,13 @@ def test_nobody_who_pings_expires_while_the_disk_hangs(tmp_path: Path, hanging: 
 
 
 def test_a_silent_session_still_expires_while_the_disk_hangs(tmp_path: Path, hanging: HangingFileSystem) -> None:
-    with running(tmp_path, hanging, min_session_timeout_ms=400) as server, Client(server.port) as writer:
+    clock = ManualClock()
+    with running(tmp_path, hanging, clock=clock, min_session_timeout_ms=400) as server, Client(server.port) as writer:
         writer.do(OpCode.CREATE, create(b"/a"))
         silent = Client(server.port, timeout_ms=400)
         silent.do(OpCode.CREATE, create(b"/e", flags=1))
         hang(hanging, writer)
+        clock.now_ms += 600
         try:
             wait_until(lambda: int(monitored(server.port)["stale_sessions_expired"]), "the session expires")
             assert writer.session.session_id != 0

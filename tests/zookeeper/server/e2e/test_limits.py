@@ -18,6 +18,7 @@ import pytest
 from corral.jute.errors import ErrorCode
 from corral.jute.ops import AddWatchMode, OpCode
 from corral.jute.records import ConnectRequest, MultiHeader, PathTypeRequest
+from corral.system.clock import Clock
 from corral.zookeeper.server.config import ConnectionThrottle, Limits, RequestThrottle
 from corral.zookeeper.server.handshake import FIRST_FRAME_MAX_BYTES
 from corral.zookeeper.server.server import Server
@@ -25,6 +26,7 @@ from tests.support.hanging_disk import HangingFileSystem
 from tests.support.interop.peers import CorralServer
 from tests.support.waiting import wait_until
 from tests.support.zookeeper.child import SYNC_HANGS, Memory, PatchedServer, worked_s
+from tests.support.zookeeper.in_process import ManualClock
 from tests.support.zookeeper.in_thread import Running, running
 from tests.support.zookeeper.raw import (
     PING,
@@ -136,9 +138,9 @@ def test_connection_throttle_lets_in_again(tmp_path: Path) -> None:
 
 def test_connection_without_a_session_is_closed_in_time(tmp_path: Path) -> None:
     beginnings = [b"", b"\0", b"\0\0\0\x2c", b"\0\0\0\x2c" + bytes(20), b"stm"]
-    limits = Limits(sessionless_connection_timeout_ms=300)
+    limits = Limits(sessionless_connection_timeout_ms=2000)
     with (
-        running(tmp_path, limits=limits) as server,
+        running(tmp_path, limits=limits, max_session_timeout_ms=60_000) as server,
         Client(server.port) as client,
         contextlib.ExitStack() as stack,
     ):
@@ -147,7 +149,7 @@ def test_connection_without_a_session_is_closed_in_time(tmp_path: Path) -> None:
         for connection, said in zip(silent, beginnings, strict=True):
             connection.send(said)
         assert all(connection.ended() for connection in silent)
-        assert time.monotonic() - started > 0.2
+        assert time.monotonic() - started > 1.9
         client.ping()
         assert count(server, "sessionless_connections_expired") == len(beginnings)
 
@@ -528,12 +530,14 @@ def throttled(tmp_path: Path) -> Callable[..., contextlib.AbstractContextManager
 
     @contextlib.contextmanager
     def start(
-        overdue_ms: int = 0, *, stale_latency_check: bool = False, drop_stale: bool = True
+        overdue_ms: int = 0, *, stale_latency_check: bool = False, drop_stale: bool = True, clock: Clock | None = None
     ) -> Iterator[tuple[Running, HangingFileSystem]]:
         disk = HangingFileSystem()
         throttle = RequestThrottle(max_requests=10, stale_latency_check=stale_latency_check, drop_stale=drop_stale)
         limits = Limits(throttled_op_wait_time_ms=overdue_ms)
-        with running(tmp_path, disk, request_throttle=throttle, limits=limits, min_session_timeout_ms=400) as server:
+        with running(
+            tmp_path, disk, clock=clock, request_throttle=throttle, limits=limits, min_session_timeout_ms=400
+        ) as server:
             with Client(server.port) as client:
                 client.do(OpCode.CREATE, create(b"/a"))
             yield server, disk
@@ -578,11 +582,12 @@ def at_once(number: int) -> bytes:
 def test_overdue_requests_are_answered_throttled(
     throttled: Callable[..., contextlib.AbstractContextManager[tuple[Running, HangingFileSystem]]],
 ) -> None:
-    with throttled(overdue_ms=100) as (server, disk), Client(server.port) as client:
+    clock = ManualClock()
+    with throttled(overdue_ms=100, clock=clock) as (server, disk), Client(server.port) as client:
         disk.answers.clear()
         client.send(at_once(15) + request(99, OpCode.GET_DATA, get_data(b"/a")))
         wait_until(lambda: count(server, "request_throttle_wait_count"), "the connection is stalled")
-        time.sleep(0.2)
+        clock.now_ms += 101
         disk.answers.set()
         errors = [client.reply().error for _ in range(16)]
         assert errors == [0] * 10 + [ErrorCode.THROTTLED_OP] * 6
@@ -594,11 +599,15 @@ def test_overdue_requests_are_answered_throttled(
 def test_stale_requests_are_dropped_with_their_connection(
     throttled: Callable[..., contextlib.AbstractContextManager[tuple[Running, HangingFileSystem]]],
 ) -> None:
-    with throttled(stale_latency_check=True) as (server, disk), Client(server.port, timeout_ms=400) as client:
+    clock = ManualClock()
+    with (
+        throttled(stale_latency_check=True, clock=clock) as (server, disk),
+        Client(server.port, timeout_ms=400) as client,
+    ):
         disk.answers.clear()
         client.send(at_once(15))
         wait_until(lambda: count(server, "request_throttle_wait_count"), "the connection is stalled")
-        time.sleep(0.6)
+        clock.now_ms += 401
         disk.answers.set()
         assert client.ended()
         assert count(server, "stale_requests_dropped") == 1
@@ -607,14 +616,15 @@ def test_stale_requests_are_dropped_with_their_connection(
 def test_stale_requests_are_counted_and_served_if_not_to_be_dropped(
     throttled: Callable[..., contextlib.AbstractContextManager[tuple[Running, HangingFileSystem]]],
 ) -> None:
+    clock = ManualClock()
     with (
-        throttled(stale_latency_check=True, drop_stale=False) as (server, disk),
+        throttled(stale_latency_check=True, drop_stale=False, clock=clock) as (server, disk),
         Client(server.port, timeout_ms=400) as client,
     ):
         disk.answers.clear()
         client.send(at_once(15))
         wait_until(lambda: count(server, "request_throttle_wait_count"), "the connection is stalled")
-        time.sleep(0.6)
+        clock.now_ms += 401
         disk.answers.set()
         assert [client.reply().error for _ in range(15)] == [0] * 15
         assert count(server, "stale_requests") == 5

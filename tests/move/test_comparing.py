@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import chain
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -36,6 +38,8 @@ def table(text):
         ("aab", "ab", "1", 0, 0, False),
         ("abc", "abbc", "", 0, 1, False),
         ("abc", "abcabc", "", 0, 3, False),
+        ("abc", "bcabc", "", 0, 2, False),
+        ("aba", "abaaX", "", 1, 1, False),
         ("abc", "acb", "", 0, 0, True),
         ("abc", "cbaXa", "", 1, 1, True),
     ],
@@ -50,6 +54,28 @@ def test_logs(source, target, missing, extra, duplicates, is_reordered):
 def test_equal_records_that_the_source_has_deleted_are_no_duplicates():
     result = compare_logs(log("aab"), log("Xaaaab"), has_deleted=True)
     assert (result.missing, result.duplicates, result.extra) == ([], 0, 3)
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "duplicates"),
+    [
+        ("b2 c3", "a1 b2 c3", 0),
+        ("b2", "b2 b2", 0),
+        ("b2 c2", "c2 b2 c2", 0),
+        ("b2 c3", "c3 b2 c3", 1),
+        ("b2 c3", "b2 c3 b2", 1),
+    ],
+)
+def test_retention_excuses_only_what_can_be_older(source, target, duplicates):
+    assert compare_logs(table(source), table(target), has_deleted=True).duplicates == duplicates
+
+
+def test_duplicates_are_found_behind_many_records_of_the_target():
+    def target():
+        own = (Consumed(0, 0, None, False, -number) for number in range(1_000_001))
+        return chain(log("ab")(), own, log("ab")())
+
+    assert compare_logs(log("ab"), target, has_deleted=False).duplicates == 2
 
 
 @given(st.text("abc", max_size=12), st.text("abcX", max_size=12))
@@ -78,3 +104,12 @@ def test_compacted_logs(source, target, missing):
 
 def test_a_key_is_not_deleted_if_a_later_record_has_replaced_it():
     assert compare_keys(table("c1"), table("a1 b1 c1"), range(3), later=table("a2")).undeleted == [1]
+
+
+def test_retention_excuses_only_keys_before_those_that_the_source_has():
+    assert compare_keys(table("b1 d1"), table("a1 b1 c1 d1"), range(4), has_expired=True).undeleted == [2]
+    assert compare_keys(table(""), table("a1"), range(1), has_expired=True).undeleted == []
+
+
+def test_keys_with_later_records_at_the_target_are_counted():
+    assert compare_keys(table("a1 b1 c1"), table("a1 b1 c1 a2 a3 b2 b1")).replaced == 1

@@ -216,3 +216,18 @@ def test_what_prevents_a_move_is_said_before(brokers: tuple[Broker, Broker]) -> 
     assert "odd has 3 partitions at the target and 1 at the source" in run(brokers, "odd", "run", "--once", status=1)
     assert "odd-0 was not copied yet" in run(brokers, "odd", "cutover", "reader", status=1)
     assert "no group nobody" in run(brokers, "odd", "cutover", "nobody", status=1)
+    output = run(brokers, "odd", "verify", "--topic", "mistyped*", status=1)
+    assert "odd has 3 partitions at the target and 1 at the source" in output
+    assert "matches mistyped*" in output
+    assert "are the same cluster" in run((source, source), "odd", "verify", status=1)
+
+
+def test_a_move_back_excuses_another_order_only_in_its_own_topics(brokers: tuple[Broker, Broker]) -> None:
+    source, target = brokers
+    for broker, numbers in ((source, range(0, 4, 2)), (target, range(2, -2, -2))):
+        create(broker, "swapped")
+        write(broker, "swapped", numbers)
+    create(target, "returning")
+    write(target, "returning", range(1))
+    run((target, source), "returning", "run", "--once")
+    assert "the target has them in another order" in run(brokers, "swapped", "verify", status=1)

@@ -5,6 +5,9 @@ The target may have more than the source: records of its own producers, and reco
 
 from __future__ import annotations
 
+import math
+from array import array
+from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict, deque
 from dataclasses import dataclass, field
 from itertools import zip_longest
@@ -17,8 +20,7 @@ if TYPE_CHECKING:
 
     Read = Callable[[], Iterator[Consumed]]
 
-_EXTRAS_MAX: Final = 1_000_000
-"""At most this many different records that only the target has are searched for duplicates."""
+_BUCKETS: Final = 1 << 16
 _RANGES_SHOWN: Final = 5
 
 
@@ -34,6 +36,8 @@ class Comparison:
     """Records that only the target has."""
     undeleted: list[int] = field(default_factory=list)
     """Offsets of the target whose keys the source has deleted, ascending."""
+    replaced: int = 0
+    """Keys whose newest record of the source is followed by a later one at the target."""
     duplicates: int = 0
     is_reordered: bool = False
 
@@ -61,35 +65,52 @@ class Comparison:
 def compare_logs(source: Read, target: Read, *, has_deleted: bool) -> Comparison:
     """Whether the target has each record of the source, once and in order.
 
-    If it does, this takes one pass and constant memory. ``has_deleted``: the source has deleted its oldest records.
+    If it does, this takes eight bytes of memory for each record that only the target has. ``has_deleted``: the source
+    has deleted its oldest records.
     """
     result = Comparison()
-    extras: Counter[int] = Counter()
+    extras: defaultdict[int, array[int]] = defaultdict(lambda: array("q"))
     copies = target()
-    first_digest = None
+    first: Consumed | None = None
+    record: Consumed | None = None
 
-    def pass_over(copy: Consumed) -> None:
+    def pass_over(copy: Consumed, *, is_older: bool) -> None:
         result.extra += 1
-        # Records before the first match are older than the source's. So may be those that equal its first record.
-        is_older = has_deleted and copy.digest == first_digest
-        if result.records and not is_older and (len(extras) < _EXTRAS_MAX or copy.digest in extras):
-            extras[copy.digest] += 1
+        # What the source has deleted may equal a record that it still has.
+        if first is not None and not (has_deleted and is_older):
+            extras[copy.digest % _BUCKETS].append(copy.digest)
 
     for record in source():
+        first = first or record
         for copy in copies:
             if copy.digest == record.digest:
                 break
-            pass_over(copy)
+            is_older = copy.digest == first.digest if result.records else copy.timestamp <= first.timestamp
+            pass_over(copy, is_older=is_older)
         else:
             return _find_missing(source, target, has_deleted=has_deleted)
-        first_digest = first_digest if result.records else record.digest
         result.records += 1
+    # Only if the source ends as it begins can all its records have been matched with older ones.
+    repeated = first.digest if first and record and first.digest == record.digest else None
     for copy in copies:
-        pass_over(copy)
+        pass_over(copy, is_older=copy.digest == repeated)
     if extras:
-        result.duplicates = sum(extras.pop(record.digest, 0) for record in source())
+        result.duplicates = _count_among(extras, source)
         result.extra -= result.duplicates
     return result
+
+
+def _count_among(buckets: dict[int, array[int]], source: Read) -> int:
+    """How many of the digests belong to a record of the source. It removes those."""
+    for index, bucket in buckets.items():
+        buckets[index] = array("q", sorted(bucket))
+    count = 0
+    for record in source():
+        if digests := buckets.get(record.digest % _BUCKETS):
+            start, stop = bisect_left(digests, record.digest), bisect_right(digests, record.digest)
+            count += stop - start
+            del digests[start:stop]
+    return count
 
 
 def _find_missing(source: Read, target: Read, *, has_deleted: bool) -> Comparison:
@@ -130,19 +151,25 @@ def _find_missing(source: Read, target: Read, *, has_deleted: bool) -> Compariso
     return result
 
 
-def compare_keys(source: Read, target: Read, copies: Container[int] = (), later: Read | None = None) -> Comparison:
+def compare_keys(
+    source: Read, target: Read, copies: Container[int] = (), later: Read | None = None, *, has_expired: bool = False
+) -> Comparison:
     """Whether the target has the newest record of each key, for a compacted topic: older ones may be gone anywhere.
 
     The target's records at the offsets ``copies`` came from the source, so it must still have their keys. It may have
     them among the ``later`` records, which came during the comparison and let compaction remove the older ones.
+    ``has_expired``: retention has deleted the source's oldest records, and so may have removed keys, too.
     """
     newest = {_key_of(record): record for record in source()}
     satisfied = {key for key, record in newest.items() if record.is_tombstone}
     arrived = set()
+    replaced = set()
+    expired_until = math.inf if has_expired else -1
     others: dict[bytes | int, int] = {}
     for copy in target():
         key = _key_of(copy)
         record = newest.get(key)
+        replaced.discard(key)
         if record is None and copy.is_tombstone:
             others.pop(key, None)
         elif record is None:
@@ -150,19 +177,24 @@ def compare_keys(source: Read, target: Read, copies: Container[int] = (), later:
         elif copy.digest == record.digest:
             arrived.add(key)
             satisfied.add(key)
-        elif (record.is_tombstone and copy.is_tombstone) or (key in arrived and copy.timestamp > record.timestamp):
-            # The latter is a newer value from a producer of the target.
+            # Retention has not reached what follows a record that the source still has.
+            expired_until = min(expired_until, copy.offset)
+        elif record.is_tombstone and copy.is_tombstone:
             satisfied.add(key)
+        elif key in arrived and copy.timestamp > record.timestamp:
+            # A newer value from a producer of the target.
+            satisfied.add(key)
+            replaced.add(key)
         else:
             satisfied.discard(key)
     lacking = sorted(record.offset for key, record in newest.items() if key not in satisfied)
     counted = sum(not record.is_tombstone or key not in satisfied for key, record in newest.items())
-    absent = {key: offset for key, offset in others.items() if offset in copies}
+    absent = {key: offset for key, offset in others.items() if offset > expired_until and offset in copies}
     if absent and later is not None:
         for record in later():
             absent.pop(_key_of(record), None)
     undeleted = sorted(absent.values())
-    result = Comparison(counted, extra=len(others) - len(undeleted), undeleted=undeleted)
+    result = Comparison(counted, extra=len(others) - len(undeleted), undeleted=undeleted, replaced=len(replaced))
     result.add_missing(lacking)
     return result
 

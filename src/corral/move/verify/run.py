@@ -11,7 +11,7 @@ from corral.move.inventory import read_topics
 from corral.move.topic_settings import losses
 from corral.move.verify.comparing import compare_keys, compare_logs
 from corral.move.verify.consuming import PlainConsumer
-from corral.move.verify.scope import is_bidirectional
+from corral.move.verify.scope import check_distinct, returning_topics
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterator, Mapping
@@ -37,24 +37,34 @@ def verify_topics(
     wait_s: float,
     outrun: Mapping[TopicPartition, Container[int]],
 ) -> Iterator[Verdict]:
-    """Compare each partition of these topics of the source. Raises MoveError, KafkaException.
+    """Compare each partition of these topics of the source. Raises ClientError, MoveError, KafkaException.
 
     ``outrun`` has offsets of the target at which a key that the source lacks counts as a fault.
     """
     copies = read_topics(target, topics)
-    # Then each cluster has its own order of the records.
-    needs_order = not is_bidirectional(source, target)
+    check_distinct(source, target, copies)
+    # Of these, each cluster has its own order of the records.
+    unordered = returning_topics(source, target, topics)
     with PlainConsumer(source, wait_s) as ours, PlainConsumer(target, wait_s) as theirs:
         for name, topic in topics.items():
-            copy = copies.get(name)
+            copy, needs_order = copies.get(name), name not in unordered
             for partition in range(topic.partitions):
                 try:
                     verdict = _verify(ours, theirs, topic, copy, partition, outrun, needs_order=needs_order)
                 except PartitionError as error:
                     verdict = Verdict(False, f"{name}-{partition}: NOT COMPARED, {error.reason}")
                 if copy is not None and partition == 0:
-                    verdict = verdict._replace(warnings=tuple(losses(name, topic.all_settings, copy.all_settings)))
+                    verdict = verdict._replace(warnings=tuple(_warnings(topic, copy)))
                 yield verdict
+
+
+def _warnings(topic: Topic, copy: Topic) -> Iterator[str]:
+    yield from losses(topic.name, topic.all_settings, copy.all_settings)
+    if copy.partitions > topic.partitions:
+        yield (
+            f"{topic.name} has {copy.partitions} partitions at the target and {topic.partitions} at the source: the"
+            " further ones are not read, and producers choose other partitions for their keys there"
+        )
 
 
 def _verify(
@@ -78,9 +88,8 @@ def _verify(
         return ours.records(partition, range(offsets.stop, ours.offsets(partition)[0].stop), is_compacted=True)
 
     if topic.is_compacted:
-        # Retention removes keys as well, and each cluster at its own time.
         has_expired = offsets.start > 0 and "delete" in topic.all_settings["cleanup.policy"]
-        result = compare_keys(read_source, read_target, () if has_expired else outrun.get(partition, ()), read_later)
+        result = compare_keys(read_source, read_target, outrun.get(partition, ()), read_later, has_expired=has_expired)
     else:
         result = compare_logs(read_source, read_target, has_deleted=offsets.start > 0)
     faults = [] if exists else ["the target does not have this partition"]
@@ -90,6 +99,8 @@ def _verify(
     remarks = []
     if result.extra:
         remarks.append(f"{result.extra} more only at the target")
+    if result.replaced:
+        remarks.append(f"{result.replaced} keys have later records at the target")
     if result.is_reordered and not needs_order:
         remarks.append("in another order, as after copying in both directions")
     if result.missing and copied.start:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+from fnmatch import fnmatchcase
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
+from corral.kafka.admin.identity import fetch_identities
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.client import with_client
@@ -21,7 +23,6 @@ from corral.move.inventory import (
 )
 from corral.move.losses import find_losses
 from corral.move.state import (
-    PRODUCER,
     STATE_PARTITION,
     decode_state,
     describe_losses,
@@ -30,12 +31,13 @@ from corral.move.state import (
     outrun_copies,
     patterns_in,
     taken_topics,
+    topics_given_at,
     topics_of_move,
 )
 from corral.move.verify.consuming import PlainConsumer
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Collection, Iterable, Iterator, Sequence
 
     from corral.kafka.client.properties import ClientProperties
     from corral.move.inventory import Topic
@@ -70,6 +72,11 @@ def read_scope(source: ClientProperties, target: ClientProperties, move: str, pa
         if others := sorted(topics.keys() - given.keys()):
             warnings.append(f"not part of this move, and not compared: {', '.join(others)}")
         topics = given
+    warnings += [
+        f"no topic of {source.bootstrap_servers} matches {pattern}"
+        for pattern in patterns or ()
+        if topics and is_glob(pattern) and not any(fnmatchcase(name, pattern) for name in topics)
+    ]
     warnings = [*history(state, move, topics, patterns or ["*"]), *warnings]
     return Scope(topics, warnings, errors, outrun_copies(state, move), state)
 
@@ -109,12 +116,22 @@ def read_losses(
     return errors
 
 
-def is_bidirectional(source: ClientProperties, target: ClientProperties) -> bool:
-    """Whether a move has copied from the target to the source. Raises ClientError."""
+def check_distinct(source: ClientProperties, target: ClientProperties, topics: Collection[str]) -> None:
+    """Raise MoveError if a topic would be compared with itself. Raises ClientError.
+
+    Two clusters that were set up from one template have the same id, so the ids of the topics count, too.
+    """
+    ours, theirs = (with_client(each, lambda client: fetch_identities(client, topics)) for each in (source, target))
+    if any(identity.cluster_id and identity == theirs.get(name) for name, identity in ours.items()):
+        raise MoveError(f"{source.bootstrap_servers} and {target.bootstrap_servers} are the same cluster")
+
+
+def returning_topics(source: ClientProperties, target: ClientProperties, topics: Collection[str]) -> set[str]:
+    """Those of the topics that a move copies from the target to the source. Raises ClientError."""
     # Without the state, the comparison is stricter.
     state, _ = _try_state(source)
-    target_id = read_cluster(target).cluster_id
-    return any(key[0] == PRODUCER and value["from"] == target_id for key, value in state.items())
+    given = topics_given_at(state, topics, read_cluster(target).cluster_id)
+    return {topic for names in given.values() for topic in names}
 
 
 def _try_state(cluster: ClientProperties) -> tuple[Entries, list[str]]:

@@ -16,7 +16,7 @@ from corral.kafka.records.batch import Record, build_batch
 from corral.move.copy import reading
 from corral.move.group_offsets import describe_unseen_groups
 from corral.move.inventory import change_settings, describe_unseen
-from corral.ops.backup import records, sequences, znodes
+from corral.ops.backup import appending, records, sequences, znodes
 from corral.ops.backup.archive import BATCHES, COMPLETE, PLAIN_BATCHES, Archive, RecordObject
 from corral.ops.backup.saving import Backup
 from corral.subtrees.reading import Entry
@@ -114,6 +114,8 @@ def test_resume_refuses_a_topic_with_other_records(brokers, tmp_path):
         fill(broker, "mixed", numbers)
     command("backup", tmp_path, "-b", brokers[0].address, "--topic", "mixed")
     assert "other records" in command("restore", tmp_path, "-b", brokers[1].address, "--yes", "--resume", status=1)
+    both = ["-b", brokers[1].address, "--zookeeper", brokers[1].address]
+    assert "the backup has no znodes" in command("restore", tmp_path, *both, "--resume", "--dry-run")
 
 
 def test_resume_refuses_a_topic_that_ends_with_a_transaction_marker(brokers, tmp_path):
@@ -127,6 +129,25 @@ def test_resume_refuses_a_topic_that_ends_with_a_transaction_marker(brokers, tmp
     producer.commit_transaction()
     command("backup", tmp_path, "-b", brokers[0].address, "--topic", "marked")
     assert "other records" in command("restore", tmp_path, "-b", brokers[1].address, "--yes", "--resume", status=1)
+
+
+def test_resume_refuses_a_longer_topic_that_compaction_has_left_nothing_to_compare_of(brokers, tmp_path, monkeypatch):
+    async def find_nothing(*_):
+        return []
+
+    async def walk_nothing(*_):
+        for each in ():
+            yield each
+
+    for broker, numbers in zip(brokers, (range(3), range(5, 10)), strict=True):
+        broker.create_topic("busy")
+        fill(broker, "busy", numbers)
+    command("backup", tmp_path, "-b", brokers[0].address, "--topic", "busy")
+    # These brokers do not compact.
+    monkeypatch.setattr(appending, "fetch_records", find_nothing)
+    monkeypatch.setattr(appending, "walk", walk_nothing)
+    output = command("restore", tmp_path, "-b", brokers[1].address, "--yes", "--resume", status=1)
+    assert "has more records than the backup" in output
 
 
 def test_resume_gives_a_topic_the_settings_that_it_lacks(brokers, tmp_path):

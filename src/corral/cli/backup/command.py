@@ -171,6 +171,10 @@ def restore(
         if not chosen and znodes is None:
             raise click.UsageError("nothing to restore: name the services with --zookeeper and --bootstrap-server")
         click.echo(f"Backup of {plan.made}")
+        if coordination is not None and znodes is None:
+            _print_warnings([f"the backup has no znodes, so nothing is restored at {coordination}"])
+        if has_brokers and not chosen:
+            _print_warnings(["the backup has no topics, so nothing is restored at the brokers"])
         total = sum(end - first for topic in chosen for first, end in topic.partitions)
         job = None
         missing = [] if znodes is None else znodes.missing(has_acl=bool(acl))

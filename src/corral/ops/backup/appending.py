@@ -92,6 +92,11 @@ class Appender:
         else:
             # Compaction may have removed it. But what is there and hidden is a transaction's, and so not a restore's.
             is_other = any(each.offset == offset for each in await fetch_records(self._client, self._partition, offset))
+            if not is_other and offset + 1 < self._end:
+                raise BackupError(
+                    f"{self._name} has more records than the backup, and compaction has removed the one that would show"
+                    " whether a restore wrote them: leave the topic out with --topic, or delete it and restore again"
+                )
         if is_other:
             raise BackupError(f"{self._name} has other records than the backup: delete the topic, and restore again")
 

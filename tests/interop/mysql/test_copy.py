@@ -633,3 +633,11 @@ def test_two_ways(pair: tuple[Database, Database]) -> None:
             repair.correct(result)
     assert difference(first, second, "both_ways.t") == []
     assert second.run("SELECT id FROM both_ways.t WHERE id IN (1, 40)") == ((1,), (40,))
+    # Nor in a table that is newer than the position of the opposite task.
+    with there:
+        first.run("CREATE TABLE both_ways.later (id INT PRIMARY KEY)")
+        there.catch_up()
+        second.run("INSERT INTO both_ways.later VALUES (1)")
+        (result,) = (each for each in compare(there.settings, 0, lambda *_: None) if each.added)
+        with closing(Repair(there.settings, 0)) as repair, pytest.raises(ReplicationError, match="task back has not"):
+            repair.correct(result)

@@ -102,9 +102,18 @@ def read_complete_tables(run: Callable[[str], Any], task: str) -> list[TableName
 
 def read_positions(run: Callable[[str], Any], table: TableName) -> dict[str, Position]:
     """By the name of each task that copies a table of its source to this server."""
-    where = "position IS NOT NULL AND source_schema = {} AND source_table = {}".format(*map(text_literal, table))
-    rows = _select(run, f"SELECT name, position FROM {_TASKS} JOIN {_COPIES} ON task = name WHERE {where}")
-    return {name.decode(): Position.from_json(position) for name, position in rows}
+    where = "source_schema = {} AND source_table = {}".format(*map(text_literal, table))
+    tasks = {task for (task,) in _select(run, f"SELECT task FROM {_COPIES} WHERE {where}")}
+    # A task that is behind has yet to learn of new tables.
+    selections = _select(run, f"SELECT task, patterns FROM {_SELECTIONS}")
+    tasks.update(task for task, patterns in selections if _parse_selection(patterns).has(table))
+    rows = _select(run, f"SELECT name, position FROM {_TASKS} WHERE position IS NOT NULL")
+    return {name.decode(): Position.from_json(position) for name, position in rows if name in tasks}
+
+
+def _parse_selection(patterns: bytes) -> Selection:
+    include, exclude, hidden = map(tuple, json.loads(patterns))
+    return Selection(include, exclude, hidden=hidden)
 
 
 def _select(run: Callable[[str], Any], statement: str, *tolerated: int) -> Any:
@@ -206,10 +215,7 @@ class CheckpointStore:
     def read_selection(self, connection: Connection[Any]) -> Selection | None:
         """Which tables and columns the last run has followed; None if it has not told."""
         rows = query(connection, f"SELECT patterns FROM {_SELECTIONS} WHERE task = {self._task}")
-        if not rows:
-            return None
-        include, exclude, hidden = map(tuple, json.loads(rows[0][0]))
-        return Selection(include, exclude, hidden=hidden)
+        return _parse_selection(rows[0][0]) if rows else None
 
     def selection_statement(self, selection: Selection) -> bytes:
         """The statement that stores what :meth:`read_selection` gives."""

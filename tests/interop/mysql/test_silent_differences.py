@@ -742,6 +742,16 @@ def test_a_truncate_of_one_table_keeps_the_others_in_its_topic(broker, mariadb, 
         wait_for_rows(reader, reader.select, ((1,), (2,)))
         mariadb.run("TRUNCATE shards.a", "INSERT INTO shards.a (id) VALUES (3)")
         wait_for_rows(reader, reader.select, ((2,), (3,)))
+    # So does a table that was dropped while the task left it out.
+    settings = writer.settings
+    writer.settings = replace(settings, selection=replace(settings.selection, exclude=("shards.a",)))
+    mariadb.run("DROP TABLE shards.a", "INSERT INTO shards.b (id) VALUES (4)")
+    with reader:
+        with writer:
+            wait_for_rows(reader, reader.select, ((2,), (3,), (4,)))
+        writer.settings = settings
+        with writer:
+            wait_for_rows(reader, reader.select, ((2,), (4,)))
 
 
 def test_a_truncate_record_that_creates_its_topic_is_in_each_partition(mariadb):

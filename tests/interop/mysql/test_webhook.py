@@ -124,6 +124,7 @@ def test_each_change_comes_once(source: Database) -> None:
         "CREATE DATABASE shop",
         "CREATE TABLE shop.t (id INT PRIMARY KEY, v VARCHAR(20))",
         "CREATE TABLE shop.u LIKE shop.t",
+        "CREATE TABLE shop.gone (id INT PRIMARY KEY) SELECT 1 AS id",
         f"INSERT INTO shop.t VALUES {', '.join(f'({number}, 1)' for number in range(100))}",
     )
     with receiving() as receiver:
@@ -160,14 +161,17 @@ def test_each_change_comes_once(source: Database) -> None:
         assert [(table, "task skip" in cause) for table, cause in receiver.notices] == [("shop.t", True)]
         # A notice waits for the next change, also over a restart. Meanwhile, the task leaves out a table.
         settings, receiver.notices = task.settings, []
-        task.settings = replace(settings, selection=replace(settings.selection, exclude=("shop.u",)))
+        task.settings = replace(settings, selection=replace(settings.selection, exclude=("shop.u", "shop.gone")))
         source.run("TRUNCATE shop.t", "DELETE FROM shop.u WHERE id > 5")
         with task:
             until(lambda: "TRUNCATE" in task.notes.stored, task)
         assert all(0 < len(operations) <= 30 for _, operations in receiver.requests)
+        # As if the task had passed it while it left the table out.
+        source.run("SET sql_log_bin = 0", "DROP TABLE shop.gone")
         task.settings = replace(settings, truncates=True)
         with task:
             until(lambda: receiver.rows["shop.u"] == rows("u"), task)
+            assert receiver.rows["shop.gone"] == {}
             assert [table for table, cause in receiver.notices if "TRUNCATE" in cause] == ["shop.t"]
             source.run(
                 "CREATE TABLE shop.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES u (id) ON DELETE CASCADE)",

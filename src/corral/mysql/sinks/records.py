@@ -92,14 +92,19 @@ class RecordSink(Sink):
         for name in [name for name in self._snapshot.pending if not self._selection.has(name)]:
             self._snapshot.update(name, None)
         before = self._last_selection()
-        for name in self._source.tables(self._selection) if before != self._selection else ():
+        if before == self._selection:
+            return
+        existing = dict.fromkeys(self._source.tables(self._selection))
+        # A table may have been dropped or renamed while it was left out. Consumers still have its rows.
+        for name in existing | dict.fromkeys(filter(self._selection.has, self._list_copied())):
             if before.has(name):
                 continue
             cause = f"the task has left out {name} for a time"
             if self._settings.first_copy:
                 if self._was_copied(name):
                     self.note_gap(name, cause, position)
-                self.restart_snapshot(name)
+                if name in existing:
+                    self.restart_snapshot(name)
             elif self._was_copied(name):
                 log.warning("%s", cause)
                 self.note_unlogged(self._selection.target(name), cause)
@@ -110,6 +115,10 @@ class RecordSink(Sink):
             return self._selection
         include, exclude = map(tuple, self.checkpoint.patterns)
         return replace(self._selection, include=include, exclude=exclude)
+
+    def _list_copied(self) -> list[TableName]:
+        """The tables of which earlier runs are known to have sent rows. The source may no longer have them."""
+        return [name for name, types in self._sent_types.items() if types.columns]
 
     def _was_copied(self, name: TableName) -> bool:
         """Whether a run before the previous one may have sent rows of a table."""

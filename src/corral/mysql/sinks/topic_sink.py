@@ -120,8 +120,7 @@ class TopicSink(RecordSink):
         super().start(position, is_new=is_new)
         if self.checkpoint.position is None and self._notes is not None and self._notes.read() == self._note:
             self._begin_again(is_new=is_new)
-        sent = [name for name, types in self._sent_types.items() if types.columns and self._selection.has(name)]
-        for name in sent if self._settings.first_copy else ():
+        for name in filter(self._selection.has, self._list_copied()) if self._settings.first_copy else ():
             # The topic was deleted, or ``rename`` has changed.
             target = self._selection.target(name)
             is_missing = topic_name(self._prefix, target) not in self._existing and not self.has_records(target)

@@ -102,6 +102,9 @@ class WebhookSink(RecordSink):
         if before != self._selection and self._left_out is not None:
             self._left_out.update(name for name in self._source.tables(before) if not self._selection.has(name))
 
+    def _list_copied(self) -> list[TableName]:
+        return sorted(self._left_out or ())
+
     def _was_copied(self, name: TableName) -> bool:
         return self._left_out is None or name in self._left_out
 

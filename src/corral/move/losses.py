@@ -17,9 +17,11 @@ from corral.move.state import (
     awaited_topics,
     binding_of,
     choose_starts,
+    ended_topics,
     open_topics,
     sources_of,
     starts_in,
+    taken_topics,
 )
 from corral.move.streams import without_purged
 
@@ -81,6 +83,7 @@ def find_losses(
     move: str,
     patterns: Collection[str],
     read_checkpoints: Callable[[], Mapping[TopicPartition, int]],
+    read_source_state: Callable[[], Entries],
 ) -> list[Loss]:
     """What a run that began now would find lost. Raises ClientError, MoveError.
 
@@ -91,17 +94,25 @@ def find_losses(
     source_id = cluster.cluster_id or None
     names = open_topics(state, move, patterns)
     young = awaited_topics(state, move, patterns, cluster.topics, source_id)
-    topics = read_topics(source, names | young)
-    found = find_gone(source, target, state, move, names, topics)
-    gone = {topic for topic, is_gone in found.items() if is_gone}
-    ends = read_ends(source, [topics[topic] for topic in (found.keys() - gone) | (young & topics.keys())])
+    ended = ended_topics(state, move, patterns)
+    topics = read_topics(source, names | young | ended)
+    # The source may delete a promoted topic. But while it has one, records can still reach it.
+    found = find_gone(source, target, state, move, names | (ended & topics.keys()), topics)
+    gone = {topic for topic in names if found.get(topic)}
+    same = {topic for topic, is_gone in found.items() if not is_gone}
+    ends = read_ends(source, [topics[topic] for topic in same | (young & topics.keys())])
     starts = starts_in(state, move)
     if not gone and all(first <= starts.get(partition, 0) for partition, (first, _) in ends.items()):
         return []
     chosen = choose_starts(state, move, {each: first for each, (first, _) in ends.items()}, source_id)
     # No run has seen the topics and partitions that are younger than its last look.
     positions = {each: 0 for each, start in chosen.items() if not start} | positions_of(state, move, read_checkpoints())
-    return [*find_deleted(source, positions, ends), *lost_with(gone, positions, {})]
+    deleted = find_deleted(source, positions, ends)
+    if any(loss.partition.topic in ended for loss in deleted):
+        # No run passes over what a move back writes to a promoted topic.
+        returning = ended & taken_topics(read_source_state())
+        deleted = [loss for loss in deleted if loss.partition.topic not in returning]
+    return [*deleted, *lost_with(gone, positions, {})]
 
 
 def find_deleted(

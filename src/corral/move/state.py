@@ -148,6 +148,11 @@ def open_topics(state: Entries, move: str, patterns: Collection[str]) -> set[str
     return {topic for topic in _matching(begun_topics(state, move), patterns) if not state.get((ENDED, move, topic))}
 
 
+def ended_topics(state: Entries, move: str, patterns: Collection[str]) -> set[str]:
+    """The topics that a move has begun, and that are not among :func:`open_topics`."""
+    return {*_matching(begun_topics(state, move), patterns)} - open_topics(state, move, patterns)
+
+
 def moves_with(state: Entries, move: str, patterns: Collection[str]) -> dict[str, Collection[str]]:
     """The patterns for this move, and for each other one the matching topics that this one has not begun.
 

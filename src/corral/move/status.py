@@ -65,6 +65,7 @@ class Status:
         found = find_losses(
             *(self._source, self._target, self._state, self._name, self._patterns),
             lambda: copied_until_of(read_progress(self._target, self._name)),
+            lambda: with_client(self._source, read_state).entries,
         )
         return [
             *history(self._state, self._name, self.topics, self._patterns),

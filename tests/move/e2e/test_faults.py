@@ -725,6 +725,27 @@ def test_own_records_come_behind_all_offsets_of_the_source(brokers, monkeypatch,
     move(brokers, name, *keeping)
 
 
+def test_late_records_of_a_promoted_topic_are_named_after_their_deletion(brokers):
+    source, target = brokers
+    for topic in ("straggling-late", "straggling-back", "straggling-quiet"):
+        source.create_topic(topic)
+        write(source, topic, range(3))
+    move(brokers, "straggling", "run", "--once", "--keep-offsets")
+    move(brokers, "straggling", "promote")
+    wait_until(lambda: not settings_of(target, "straggling-back").get("corral.copied.by"))
+    write(target, "straggling-back", ["own"])
+    move((target, source), "straggling-back", "run", "--once")
+    # With the copy from the move back, and its transaction marker.
+    delete_records(source, ("straggling-back", 0), 5)
+    delete_records(source, ("straggling-quiet", 0), 3)
+    move(brokers, "straggling", "verify")
+    write(source, "straggling-late", range(3, 5))
+    delete_records(source, ("straggling-late", 0), 5)
+    for output in (move(brokers, "straggling", "verify", status=1), move(brokers, "straggling", "status")):
+        assert "straggling-late-0: the source deleted offsets 3 to 4" in output
+        assert output.count("the source deleted") == 1
+
+
 def test_kept_copies_without_a_checkpoint_are_not_copied_again(brokers, monkeypatch):
     source, target = brokers
     source.create_topic("unnoted")

@@ -111,7 +111,9 @@ def read_losses(
 
     errors = []
     for name, topics in moves.items():
-        found = find_losses(source, target, state, name, topics, partial(read_checkpoints, name))
+        found = find_losses(
+            source, target, state, name, topics, partial(read_checkpoints, name), partial(_read_state, source)
+        )
         errors += describe_losses(newer or state, name, topics, found)
     return errors
 

@@ -195,24 +195,26 @@ def test_only_a_compacted_log_may_end_with_offsets_without_batches(brokers, monk
             attempt()
 
 
-def test_verify_does_not_take_a_quota_for_the_end_of_a_compacted_log(brokers, monkeypatch):
-    """As above, with a consumer that is told at each poll that it is throttled."""
-    place = partitions.TopicPartition("tail-throttled", 0)
+@pytest.mark.parametrize(("cause", "error"), [("throttled", "3 to 4"), ("stuck", "does not tell the offsets")])
+def test_verify_does_not_take_a_delay_for_the_end_of_a_compacted_log(brokers, monkeypatch, cause, error):
+    """As above, with a consumer that is told at each poll that it is throttled, or whose connection is stuck."""
+    place = partitions.TopicPartition(f"tail-{cause}", 0)
     brokers[0].create_topic(place.topic, cleanup_policy="compact")
     write(brokers[0], place.topic, range(3))
 
-    def make_throttled(_, required):
+    def make_delayed(_, required):
         def consume(_count, timeout_s):
-            required["throttle_cb"](SimpleNamespace(throttle_time=LIMIT_S))
+            if cause == "throttled":
+                required["throttle_cb"](SimpleNamespace(throttle_time=LIMIT_S))
             time.sleep(timeout_s)
             return []
 
-        return SimpleNamespace(consume=consume, assign=list, close=list)
+        return SimpleNamespace(consume=consume, assign=list, close=list, get_watermark_offsets=lambda *_: None)
 
-    monkeypatch.setattr(consuming, "make_consumer", make_throttled)
+    monkeypatch.setattr(consuming, "make_consumer", make_delayed)
     monkeypatch.setattr(consuming, "COMPACTED_STALL_S", 0)
     monkeypatch.setattr(consuming, "STALL_S", 0.5)
-    with consuming.PlainConsumer(endpoint(brokers[0]), 0) as consumer, pytest.raises(PartitionError, match="3 to 4"):
+    with consuming.PlainConsumer(endpoint(brokers[0]), 0) as consumer, pytest.raises(PartitionError, match=error):
         list(consumer.records(place, range(3, 5), is_compacted=True))
 
 
@@ -230,7 +232,7 @@ def test_header_names_that_are_not_utf8_pass_unchanged(brokers):
     assert not with_client(endpoint(source), send).error_code
     move(brokers, "odd", "run", "--once")
     assert with_client(endpoint(target), names) == ["\udcff"]
-    assert "the same, 1 and 1 records" in move(brokers, "odd", "verify")
+    assert "the same, 1 and 1 records; headers are not compared" in move(brokers, "odd", "verify")
 
 
 def test_a_throttled_remote_log_is_read_to_its_end(brokers, tmp_path):

@@ -58,14 +58,6 @@ class Consumed(NamedTuple):
     """Of timestamp, key, value and headers. Only comparable within this process."""
 
 
-def _headers_of(message: Message) -> str:
-    try:
-        return repr(_HEADERS(message))
-    except (SystemError, UnicodeDecodeError) as error:
-        # The library cannot return headers if a name is not UTF-8. Its error has that name, which is then compared.
-        return repr(error.__cause__ or error)
-
-
 class PlainConsumer:
     """Reads one partition at a time. Use it with ``with``. Methods raise PartitionError, KafkaException."""
 
@@ -79,6 +71,8 @@ class PlainConsumer:
         self._endpoint = endpoint
         self._wait_s = wait_s
         self._throttled_until_s = 0.0
+        self.with_unread_headers: set[TopicPartition] = set()
+        """The partitions with a record whose headers the library could not return."""
         self._committed = connect("read_committed")
         self._uncommitted = connect("read_uncommitted")
 
@@ -120,7 +114,13 @@ class PlainConsumer:
             key, value, (kind, timestamp) = message.key(), message.value(), message.timestamp()
             # Messages of magic 0 have no timestamp, and their copies have -1.
             timestamp = timestamp if kind else -1
-            digest = hash((timestamp, key is None, key, value is None, value, _headers_of(message)))
+            try:
+                headers = repr(_HEADERS(message))
+            except (SystemError, UnicodeDecodeError) as error:
+                # A name is not UTF-8. The error has that name, which is then compared.
+                headers = repr(error.__cause__ or error)
+                self.with_unread_headers.add(partition)
+            digest = hash((timestamp, key is None, key, value is None, value, headers))
             yield Consumed(message.offset() or 0, timestamp, key, value is None, digest)
 
     def messages(self, partition: TopicPartition, offsets: range, *, is_compacted: bool) -> Iterator[Message]:
@@ -154,6 +154,8 @@ class PlainConsumer:
             if position > before:
                 moved_s, suspected_s = now_s, None
             elif is_compacted and now_s - max(suspected_s or moved_s, self._throttled_until_s) > COMPACTED_STALL_S:
+                # A connection's responses keep their order, so this one comes after a Fetch that is slow or stuck.
+                self._watermarks(self._committed, partition)
                 # Twice, because a broker that was away has only just had the chance to send something.
                 if not self._has_record(partition, range(position, stop)) and suspected_s is not None:
                     return

@@ -99,6 +99,8 @@ def _verify(
     remarks = []
     if result.extra:
         remarks.append(f"{result.extra} more only at the target")
+    if partition in ours.with_unread_headers:
+        remarks.append("headers are not compared in records with a header name that is not UTF-8")
     if result.replaced:
         remarks.append(f"{result.replaced} keys have later records at the target")
     if result.is_reordered and not needs_order:

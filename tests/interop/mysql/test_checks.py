@@ -61,6 +61,9 @@ def test_remedies_make_a_task_ready(kind: str, tmp_path: Path) -> None:
         source.run("CREATE TABLE shop.without_key (line TEXT)")
         lock, _ = check_task(settings)
         assert lock.remedy == "GRANT LOCK TABLES ON `shop`.* TO 'copier'@'%'"
+        for column, is_error in (("line", False), ("Line", True)):
+            findings = check_task(replace(settings, newest_by=column))
+            assert [each.is_error for each in findings if "newest_by" in each.problem] == [is_error]
         source.run("DROP TABLE shop.without_key")
         (misspelt,) = check_task(replace(settings, selection=replace(settings.selection, include=("shop", "shpo"))))
         assert (misspelt.is_error, misspelt.problem.split(",")[0]) == (False, "include: no table matches shpo")

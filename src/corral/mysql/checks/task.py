@@ -125,6 +125,8 @@ def _check_source(settings: TaskSettings, source: Source, connection: Any, names
     yield from _check_letter_case(settings.selection, source)
     yield from _check_column_names(settings.selection, source, names)
     yield from _check_hidden(settings.selection, source, names)
+    if settings.newest_by is not None:
+        yield from _check_newest_by(settings.newest_by, source, names)
     yield from check_filters(settings, source, names)
     yield from _check_cascades(settings, source, names)
 
@@ -239,6 +241,16 @@ def _check_hidden(selection: Selection, source: Source, names: list[TableName]) 
             yield Finding(
                 _is_plain(pattern), f"hide: {pattern} matches no column that is copied", "correct hide or include"
             )
+
+
+def _check_newest_by(column: str, source: Source, names: list[TableName]) -> Iterator[Finding]:
+    lacking = [name for name in names if (schema := source.cached_schema(name)) and schema.column(column) is None]
+    if lacking:
+        yield Finding(
+            lacking == names,
+            f"newest_by: there is no column {column} in {some(lacking)}, so the older row can win a conflict there",
+            "correct newest_by, also its letter case, or add the column",
+        )
 
 
 def check_filters(settings: TaskSettings, source: Source, names: list[TableName]) -> Iterator[Finding]:

@@ -162,12 +162,10 @@ def test_each_change_comes_once(source: Database) -> None:
         # A notice waits for the next change, also over a restart. Meanwhile, the task leaves out a table.
         settings, receiver.notices = task.settings, []
         task.settings = replace(settings, selection=replace(settings.selection, exclude=("shop.u", "shop.gone")))
-        source.run("TRUNCATE shop.t", "DELETE FROM shop.u WHERE id > 5")
+        source.run("DROP TABLE shop.gone", "TRUNCATE shop.t", "DELETE FROM shop.u WHERE id > 5")
         with task:
             until(lambda: "TRUNCATE" in task.notes.stored, task)
         assert all(0 < len(operations) <= 30 for _, operations in receiver.requests)
-        # As if the task had passed it while it left the table out.
-        source.run("SET sql_log_bin = 0", "DROP TABLE shop.gone")
         task.settings = replace(settings, truncates=True)
         with task:
             until(lambda: receiver.rows["shop.u"] == rows("u"), task)

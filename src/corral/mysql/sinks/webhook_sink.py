@@ -21,6 +21,7 @@ from corral.mysql.schema.selection import TableName
 from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.sinks.records import RecordSink, tables_from_json, tables_to_json
 from corral.mysql.sinks.webhook import WebhookClient
+from corral.mysql.source.later_changes import LaterTables
 from corral.system.settings.redaction import redact_url
 
 if TYPE_CHECKING:
@@ -100,7 +101,10 @@ class WebhookSink(RecordSink):
         super().start(position, is_new=is_new)
         before = self._last_selection()
         if before != self._selection and self._left_out is not None:
-            self._left_out.update(name for name in self._source.tables(before) if not self._selection.has(name))
+            # The program also has rows of the tables that the source has lost since the checkpoint.
+            since = position if position.server == self._source.server.identity else Position("", 0, "")
+            names = *self._source.tables(before), *filter(before.has, LaterTables(self._source).list_removed(since))
+            self._left_out.update(name for name in names if not self._selection.has(name))
 
     def _list_copied(self) -> list[TableName]:
         return sorted(self._left_out or ())

@@ -59,6 +59,11 @@ class LaterTables:
         """Whether the log from a position on may drop a table, or rename it."""
         return self._log.finds(lambda found: any(_may_remove(each, name) for each in found), position, str(name))
 
+    def list_removed(self, position: Position) -> set[TableName]:
+        """The tables that the log from a position on names in a DROP TABLE or a rename. This reads all of it."""
+        self._log.finds(lambda _: False, position, "tables")
+        return {name for each in self._log.statements for name in each.tables if _may_remove(each, name)}
+
 
 class _ReadAhead:
     """Reads ahead in the source's log, each part of it once, for the statements that match a pattern."""
@@ -67,15 +72,15 @@ class _ReadAhead:
         self._source = source
         self._pattern = pattern
         self._read_to = 0, 0
-        self._statements: list[Statement] = []
+        self.statements: list[Statement] = []
         self._places: list[tuple[int, int]] = []
 
     def finds(self, is_enough: Callable[[list[Statement]], bool], position: Position, subject: str) -> bool:
         """Whether the statements from a position on pass a test. It reads no further than it must."""
         passed = bisect_left(self._places, position.place)
-        del self._statements[:passed], self._places[:passed]
+        del self.statements[:passed], self._places[:passed]
         try:
-            return is_enough(self._statements) or any(is_enough(self._statements) for _ in self._read(position))
+            return is_enough(self.statements) or any(is_enough(self.statements) for _ in self._read(position))
         except pymysql.MySQLError as error:
             if error.args[0] != _CANNOT_SHOW:
                 raise
@@ -102,7 +107,7 @@ class _ReadAhead:
                     if (number, int(start)) not in self._places[-1:]
                 }
                 self._places += found
-                self._statements += found.values()
+                self.statements += found.values()
                 # The end of an event has only 32 bits.
                 start, end = int(rows[-1][1]), int(rows[-1][4])
                 self._read_to = number, start + ((end - start) % 2**32 if end else 0)

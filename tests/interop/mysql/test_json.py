@@ -180,7 +180,8 @@ def test_equal_values_are_told_apart(pair):
         task.catch_up()
     select = "SELECT JSON_TYPE(d->'$[0]') FROM twins.without_key ORDER BY id"
     assert [each for (each,) in target.run(select)] == types
-    source.run("DROP TABLE twins.without_key")
+    for server in pair:
+        server.run("DROP TABLE twins.without_key")
     assert differences(task) == []
     target.run("DELETE FROM twins.t", "INSERT INTO twins.t VALUES (1, JSON_ARRAY(0.0e0), 0), (2, NULL, 0)")
     assert [result.changed for result in differences(task)] == [["`id` = 1", "`id` = 2"]]

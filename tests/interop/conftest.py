@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 HERE: Final = Path(__file__).resolve().parent
 LONG: Final = re.compile("broker|crosscheck|datadir|ensembles|install|kafka|spark")
 """Files that begin first, so that several processes end at about the same time."""
+LONG_ELSEWHERE: Final = re.compile("simulation|test_docs_|test_life|test_limits|damage|test_tasks|sharing|ensemble")
+"""As ``LONG``, among the files outside this folder."""
 CONTROLLED: Final = frozenset(
     {
         *(f"zookeeper/test_{name}" for name in ("jvm_clients", "native_clients")),
@@ -46,9 +48,10 @@ def _is_control(item: pytest.Item) -> bool:
 
 
 def _turn(item: pytest.Item) -> int:
+    name = f"{item.path.parent.name}/{item.path.stem}"
     if HERE not in item.path.parents:
-        return 2
-    return 0 if LONG.search(f"{item.path.parent.name}/{item.path.stem}") else 1
+        return 2 if LONG_ELSEWHERE.search(name) else 3
+    return 0 if LONG.search(name) else 1
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -112,7 +112,7 @@ class Cutover:
             self._check_state(
                 name, {each: span for each, span in left_ends.items() if each.topic in internal}, forth, back
             )
-        created = self._read_created(read)
+        created = self._read_created(forth)
         steps = []
         for partition, offset in sorted(group.offsets.items()):
             if partition not in ends:
@@ -123,16 +123,19 @@ class Cutover:
             maps = forth.get(partition), back.get(partition)
             steps.append(
                 left.get(partition)
-                or self._step(name, partition, offset, ends[partition], *maps, is_created=partition.topic in created)
+                or self._step(name, partition, offset, ends[partition], *maps, is_created=partition in created)
             )
         return group, steps
 
-    def _read_created(self, topics: set[str]) -> Container[str]:
-        """Those of the topics that the move has created in the entered cluster: all, if it keeps offsets."""
+    def _read_created(self, forth: Mapping[TopicPartition, OffsetMap]) -> Container[TopicPartition]:
+        """The partitions that the move has created in the entered cluster, and that others could write to first."""
+        topics = suspended_rules(with_client(self.entering, read_state).entries, self._name)
+        created = {each for each in forth if each.topic in topics}
         leaving_id = read_cluster(self.leaving).cluster_id
         if self._name in with_client(self.entering, partial(moves_from, other_id=leaving_id, keeping_offsets=True)):
-            return topics
-        return suspended_rules(with_client(self.entering, read_state).entries, self._name)
+            # Before kept offsets there are only copies: earlier releases took all of a batch that was partly deleted.
+            created |= {each for each, known in forth.items() if not known.kept_spans()}
+        return created
 
     def _check_logs(self, maps: Mapping[TopicPartition, OffsetMap]) -> None:
         """Raise MoveError if a log was truncated after it was copied: its offsets cannot be translated."""

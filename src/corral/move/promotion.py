@@ -111,7 +111,8 @@ def _complete_checkpoints(target: ClientProperties, state: Entries, move: str, t
     copied = {}
     for partition, (first, end) in read_ends(target, topics).items():
         known = maps.get(partition, OffsetMap())
-        if known.copied_until < end:
+        # An empty partition may be one that the source lacks, and a checkpoint of it would contradict the source.
+        if max(known.copied_until, 0) < end:
             spans = known.kept_spans()
             copied[partition] = range(spans[-1].start if spans else starts.get(partition, first), end)
     with_client(target, partial(write_checkpoints, move=move, copied=copied))

@@ -23,14 +23,14 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.records.batch import Record, build_batch
 from corral.move import client, group_offsets, status
 from corral.move import plan as move_plan
-from corral.move.checkpoints.topic import create_progress_topic, read_state, slot_of, write_state
+from corral.move.checkpoints.topic import create_progress_topic, entry_key, read_state, slot_of, write_state
 from corral.move.client import MoveClient, with_client
 from corral.move.copy import fetching, reading, same_offsets
 from corral.move.copy.time_rules import TimeRules
 from corral.move.copy.writing import Writer
 from corral.move.errors import PartitionError
 from corral.move.group_offsets import Group, commit
-from corral.move.inventory import change_settings, read_topics
+from corral.move.inventory import PROGRESS_TOPIC, add_partitions, change_settings, read_topics
 from corral.move.verify import consuming
 from corral.move.worker import Worker
 from corral.testing import Broker
@@ -758,6 +758,25 @@ def test_kept_copies_without_a_checkpoint_are_not_copied_again(brokers, monkeypa
     move(brokers, "unnoted", "promote")
     for ends in ((target, source), brokers):
         assert "0 records copied" in move(ends, "unnoted", "run", "--once")
+
+
+def test_a_group_keeps_its_offset_in_a_promoted_topic_with_more_partitions(brokers):
+    source, target = brokers
+    source.create_topic("widened")
+    write(source, "widened", range(5))
+    create_group(source, "classic", "widened", ("widened", 0), 4)
+    move(brokers, "widened", "run", "--once", "--keep-offsets")
+    add_partitions(endpoint(target), {"widened": 2})
+    move(brokers, "widened", "promote")
+    assert "from 4 to 4" in move(brokers, "widened", "cutover", "widened", "--dry-run")
+    # An earlier release has copied the deleted start of a batch, too, and begun its checkpoint behind that.
+    key = entry_key("widened", "widened", 0, 0)
+    producer = producer_of(target)
+    producer.produce(PROGRESS_TOPIC, None, key, slot_of("widened", 0))
+    assert producer.flush(LIMIT_S) == 0
+    copied = {partitions.TopicPartition("widened", 0): range(2, 5)}
+    with_client(endpoint(target), partial(same_offsets.write_checkpoints, move="widened", copied=copied))
+    assert "from 4 to 4" in move(brokers, "widened", "cutover", "widened")
 
 
 def test_kept_copies_after_a_loss_of_an_earlier_release_do_not_return(brokers):

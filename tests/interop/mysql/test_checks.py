@@ -61,8 +61,14 @@ def test_remedies_make_a_task_ready(kind: str, tmp_path: Path) -> None:
         source.run("CREATE TABLE shop.without_key (line TEXT)")
         lock, _ = check_task(settings)
         assert lock.remedy == "GRANT LOCK TABLES ON `shop`.* TO 'copier'@'%'"
-        for column, is_error in (("line", False), ("Line", True)):
-            findings = check_task(replace(settings, newest_by=column))
+        renamed = replace(settings.selection, renamed={"shop.without_key.line": "text"})
+        for column, selection, is_error in (
+            ("line", settings.selection, False),
+            ("Line", settings.selection, True),
+            ("line", renamed, False),
+            ("text", renamed, False),
+        ):
+            findings = check_task(replace(settings, newest_by=column, selection=selection))
             assert [each.is_error for each in findings if "newest_by" in each.problem] == [is_error]
         source.run("DROP TABLE shop.without_key")
         (misspelt,) = check_task(replace(settings, selection=replace(settings.selection, include=("shop", "shpo"))))

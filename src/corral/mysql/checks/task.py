@@ -126,7 +126,7 @@ def _check_source(settings: TaskSettings, source: Source, connection: Any, names
     yield from _check_column_names(settings.selection, source, names)
     yield from _check_hidden(settings.selection, source, names)
     if settings.newest_by is not None:
-        yield from _check_newest_by(settings.newest_by, source, names)
+        yield from _check_newest_by(settings.newest_by, settings.selection, source, names)
     yield from check_filters(settings, source, names)
     yield from _check_cascades(settings, source, names)
 
@@ -243,8 +243,14 @@ def _check_hidden(selection: Selection, source: Source, names: list[TableName]) 
             )
 
 
-def _check_newest_by(column: str, source: Source, names: list[TableName]) -> Iterator[Finding]:
-    lacking = [name for name in names if (schema := source.cached_schema(name)) and schema.column(column) is None]
+def _check_newest_by(column: str, selection: Selection, source: Source, names: list[TableName]) -> Iterator[Finding]:
+    def lacks(name: TableName) -> bool:
+        # Conflicts are decided by the names at the target, so a renamed column can be given by either name.
+        schema, renamed = source.cached_schema(name), selection.column_names(name)
+        wanted = renamed.get(column.lower(), column)
+        return schema is not None and all(renamed.get(it.name.lower(), it.name) != wanted for it in schema.columns)
+
+    lacking = list(filter(lacks, names))
     if lacking:
         yield Finding(
             lacking == names,

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from corral.kafka.admin.single_records import fetch_records
+from corral.kafka.protocol.partitions import EARLIEST, LATEST
 from corral.move.checkpoints.bindings import find_conflicts
 from corral.move.checkpoints.topic import SLOTS, fetch_progress, read_state
 from corral.move.client import MoveClient, with_client
+from corral.move.copy.fetching import walk
 from corral.move.copy.loop_prevention import LoopPrevention, moves_from
 from corral.move.copy.reading import find_uncopied
-from corral.move.state import suspended_rules, topics_given_at
+from corral.move.state import STARTS, suspended_rules, topics_given_at
 from corral.move.topic_settings import COPIED_BY
 
 if TYPE_CHECKING:
@@ -47,7 +50,40 @@ async def fetch_copied_ends(source: MoveClient, target: MoveClient) -> dict[Topi
             is_next = span.start <= ends.get(partition, span.start)
             if is_next or await find_uncopied(source.properties, loop_prevention, partition, span) is not None:
                 ends[partition] = max(ends.get(partition, 0), span.stop)
+    if not ends:
+        return ends
+    state, _ = await read_state(source)
+    # The first release has stored neither starts nor the ids of topics.
+    older = {topic for topic, _ in ends} - {key[2] for key in state if key[0] == STARTS}
+    recreated = await find_created(target, source, older)
+    for each in [each for each in ends if each.topic in older]:
+        ends[each] = 0 if each.topic in recreated else await _find_own_start(source, target, each, ends[each])
     return ends
+
+
+async def _find_own_start(source: MoveClient, target: MoveClient, partition: TopicPartition, end: int) -> int:
+    """Where the source's own records begin, for copies up to ``end`` that the first release may have promoted.
+
+    It has left out the offsets of the last markers and aborted records, so own records got those.
+    """
+    for client in (source, target):
+        (topic,) = (await client.metadata([partition.topic])).topics
+        if partition.partition >= len(topic.partitions):
+            return 0
+    if await target.offset(partition, LATEST) < end:
+        # The log with the originals was deleted, so the copies must come back, too.
+        return 0
+    start, first = min(end, await source.offset(partition, LATEST)), await target.offset(partition, EARLIEST)
+    while start > first and await _is_hidden(target, partition, start - 1):
+        start -= 1
+    return start
+
+
+async def _is_hidden(client: MoveClient, partition: TopicPartition, offset: int) -> bool:
+    """Whether an offset has a marker or an aborted record. One that compaction has removed proves nothing."""
+    if [each async for each in walk(client, *partition, offset, offset + 1)]:
+        return False
+    return any(each.offset == offset for each in await fetch_records(client, partition, offset))
 
 
 async def find_unpromoted(source: MoveClient, target: MoveClient, topics: Iterable[Topic]) -> set[str]:

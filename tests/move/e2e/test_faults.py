@@ -779,6 +779,35 @@ def test_a_group_keeps_its_offset_in_a_promoted_topic_with_more_partitions(broke
     assert "from 4 to 4" in move(brokers, "widened", "cutover", "widened")
 
 
+@pytest.mark.parametrize("count", [2, 6])
+def test_own_records_at_the_offsets_of_hidden_ones_come_back(brokers, monkeypatch, count):
+    source, target = brokers
+    name = f"overlapping{count}"
+    source.create_topic(name)
+    producer = producer_of(source, **{"transactional.id": name})
+    producer.init_transactions()
+    for end in (producer.commit_transaction, producer.abort_transaction):
+        producer.begin_transaction()
+        write(source, name, range(2), producer)
+        end()
+    with monkeypatch.context() as patch:
+        # As the first release has copied and promoted: the copy ends at 2, and its checkpoint at 6.
+        patch.setattr(same_offsets, "extend_to", lambda *_: asyncio.sleep(0))
+        patch.setattr("corral.move.worker.write_starts", lambda *_: asyncio.sleep(0))
+        move(brokers, name, "run", "--once", "--keep-offsets")
+    change_settings(endpoint(target), name, {"corral.copied.by": None})
+    wait_until(lambda: not settings_of(target, name).get("corral.copied.by"))
+    write(target, name, [f"own{number}" for number in range(count)])
+    assert f"{count} records copied" in move((target, source), name, "run", "--once")
+    assert "0 records copied" in move((target, source), name, "run", "--once")
+    assert f"the same, {count + 2} and {count + 2} records" in move((target, source), name, "verify")
+    # Without the originals, a move back takes the copies, too.
+    delete_topic(source, name)
+    back = "move", "run", "--once", "--from", target.address, "--to", source.address, "--topic", name
+    for copied in (count + 2, 0):
+        assert f"{copied} records copied" in command(*back, "--name", f"{name}-anew")
+
+
 def test_kept_copies_after_a_loss_of_an_earlier_release_do_not_return(brokers):
     source, target = brokers
     source.create_topic("gapped")

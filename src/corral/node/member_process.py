@@ -41,7 +41,7 @@ class MemberProcess:
         """Return when the member listens. Raises StorageError, OSError, ConfigError."""
         ours, theirs = socket.socketpair()
         with theirs:
-            # First, because nobody would wait for the process if this were cancelled.
+            # Connect before starting the process: a cancellation here would otherwise leave it running.
             reader, self._writer = await asyncio.open_connection(sock=ours)
             # -P keeps the working directory out of the module path.
             command = [sys.executable, "-P", "-m", "corral.node.member_main"]

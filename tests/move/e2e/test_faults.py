@@ -805,7 +805,7 @@ def test_own_records_at_the_offsets_of_hidden_ones_come_back(brokers, monkeypatc
     delete_topic(source, name)
     back = "move", "run", "--once", "--from", target.address, "--to", source.address, "--topic", name
     for copied in (count + 2, 0):
-        assert f"{copied} records copied" in command(*back, "--name", f"{name}-anew")
+        assert f"{copied} records copied" in command(*back, "--name", f"{name}-second")
 
 
 def test_kept_copies_after_a_loss_of_an_earlier_release_do_not_return(brokers):

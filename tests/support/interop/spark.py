@@ -28,7 +28,7 @@ _OPENED: Final = (
     "sun.util.calendar",
 )
 _JVM: Final = (*QUICK_JVM, "-XX:MetaspaceSize=512m", "-XX:+UseTransparentHugePages")
-"""Spark loads so many classes that the JVM would collect the whole heap again and again to make room for them."""
+"""Spark loads many classes. With the default metaspace size, that causes repeated full garbage collections."""
 _SMALL_CLUSTER: Final = {
     "spark.master": "local-cluster[2,1,512]",
     "spark.executor.memory": "512m",

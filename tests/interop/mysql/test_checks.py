@@ -60,6 +60,7 @@ def test_remedies_make_a_task_ready(kind: str, tmp_path: Path) -> None:
         assert check_task(settings) == []
         source.run("CREATE TABLE shop.without_key (line TEXT)")
         lock, _ = check_task(settings)
+        assert any("lacks tables" in each.problem for each in check_task(replace(settings, first_copy=False)))
         assert lock.remedy == "GRANT LOCK TABLES ON `shop`.* TO 'copier'@'%'"
         renamed = replace(settings.selection, renamed={"shop.without_key.line": "text"})
         for column, selection, is_error in (

@@ -422,6 +422,14 @@ def _check_target_tables(
                 # After start_at, the binlog may have the schema change that makes them alike.
                 yield finding._replace(is_error=finding.is_error and settings.start_at is None)
     if not settings.first_copy:
+        missing = [name for name in copies if name not in existing]
+        # After start_at, the binlog may create them. Of two-way tasks, the opposite one copies tables.
+        if missing and settings.start_at is None and not settings.two_way:
+            yield Finding(
+                False,
+                f"the target lacks tables, and first_copy = false does not copy them: {some(missing)}",
+                "load them from a dump, exclude them, or remove first_copy",
+            )
         return
     full = [
         str(name) for name in copies if name in existing and query(target, f"SELECT 1 FROM {quoted(*name)} LIMIT 1")

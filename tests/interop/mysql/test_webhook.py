@@ -22,7 +22,6 @@ from tests.support.interop.replicated import LIMIT_S, Memory, Task
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-    from pathlib import Path
 
 
 class Receiver:
@@ -37,6 +36,8 @@ class Receiver:
         self.refuses = ""
         self.url = ""
         self.notices: list[tuple[str, str]] = []
+        self.misfits: list[dict[str, Any]] = []
+        """Changes that do not fit the rows: they came twice, or an earlier one is missing."""
 
     def take(self, body: dict[str, Any]) -> int | None:
         fault = self.faults.pop(0) if self.faults else 200
@@ -57,10 +58,11 @@ class Receiver:
                 table.clear()
                 continue
             key = change["key"]["id"]
+            if change["op"] != "r" and (key in table) == (change["op"] == "c"):
+                self.misfits.append(change)
             if change["op"] == "d":
-                del table[key]
+                table.pop(key, None)
             else:
-                assert change["op"] == "r" or (key in table) == (change["op"] == "u"), change
                 table[key] = change["after"]
         return fault
 
@@ -94,6 +96,7 @@ def receiving() -> Iterator[Receiver]:
         thread.start()
         try:
             yield receiver
+            assert receiver.misfits == []
         finally:
             server.shutdown()
             thread.join()
@@ -107,9 +110,14 @@ def until(condition: Callable[[], bool], task: Task) -> None:
         time.sleep(0.05)
 
 
-@pytest.fixture
-def source(tmp_path: Path) -> Iterator[Database]:
-    with Database("mysql-8.0", tmp_path / "s", 7) as database:
+@pytest.fixture(autouse=True)
+def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("corral.mysql.sinks.webhook._FIRST_PAUSE_S", 0.01)
+
+
+@pytest.fixture(scope="module")
+def source(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Database]:
+    with Database("mysql-8.0", tmp_path_factory.mktemp("webhook") / "s", 7) as database:
         yield database
 
 
@@ -120,7 +128,16 @@ def test_each_change_comes_once(source: Database) -> None:
     def is_same() -> bool:
         return all(receiver.rows.get(f"shop.{table}", {}) == rows(table) for table in ("t", "u"))
 
+    def pass_all() -> None:
+        """Before a request, the task stores the checkpoint of the one before."""
+        for _ in range(2):
+            number = len(receiver.rows.get("marks.t", ())) + 1
+            source.run(f"INSERT INTO marks.t VALUES ({number})")
+            until(lambda number=number: number in receiver.rows.get("marks.t", ()), task)
+
     source.run(
+        "CREATE DATABASE marks",
+        "CREATE TABLE marks.t (id INT PRIMARY KEY)",
         "CREATE DATABASE shop",
         "CREATE TABLE shop.t (id INT PRIMARY KEY, v VARCHAR(20))",
         "CREATE TABLE shop.u LIKE shop.t",
@@ -133,7 +150,11 @@ def test_each_change_comes_once(source: Database) -> None:
         webhook = Webhook(receiver.url, {"Authorization": "Bearer secret"}, rows=30)
         names = {"shop.t.v": "word", "shop.u.v": "word"}
         task.settings = TaskSettings(
-            "search", task.settings.source, task.settings.target, Selection(("shop",), renamed=names), webhook=webhook
+            "search",
+            task.settings.source,
+            task.settings.target,
+            Selection(("shop", "marks"), renamed=names),
+            webhook=webhook,
         )
         assert check_task(replace(task.settings, truncates=True)) == []
         assert [(each.is_error, "TRUNCATE" in each.problem) for each in check_task(task.settings)] == [(False, True)]
@@ -178,7 +199,7 @@ def test_each_change_comes_once(source: Database) -> None:
             until(lambda: "shop.child" in dict(receiver.notices), task)
         # Without a snapshot, a notice tells of the time in which a table was left out.
         settings = replace(task.settings, first_copy=False)
-        for lacked_by_release in ((), ("patterns", "left_out")):
+        for lacked_by_release in ((), ("patterns", "left_out", "upgraded", "dropped")):
             stored = json.loads(task.notes.stored)
             task.notes.stored = json.dumps({key: stored[key] for key in stored.keys() - lacked_by_release})
             task.settings = replace(settings, selection=replace(settings.selection, exclude=("shop.t",)))
@@ -187,7 +208,70 @@ def test_each_change_comes_once(source: Database) -> None:
             task.settings, receiver.notices = settings, []
             with task:
                 until(lambda: ("shop.t", "the task has left out shop.t for a time") in receiver.notices, task)
+        # What the source drops before or while it is left out is named when it is included again.
+        for statement, excluded, named in (
+            ("DROP TABLE shop.child", "shop.child", "shop.child"),
+            ("DROP DATABASE shop", "shop", "shop.*"),
+        ):
+            source.run(statement)
+            task.settings = replace(settings, selection=replace(settings.selection, exclude=(excluded,)))
+            receiver.notices = []
+            with task:
+                pass_all()
+            assert named not in dict(receiver.notices)
+            task.settings = settings
+            with task:
+                until(lambda named=named: named in dict(receiver.notices), task)
+        receiver.notices = []
         with task:
-            source.run("DROP DATABASE shop")
+            source.run("CREATE DATABASE shop", "DROP DATABASE shop")
             until(lambda: "shop.*" in dict(receiver.notices), task)
     assert any("no connection to http" in finding.problem for finding in check_task(task.settings))
+
+
+@pytest.mark.parametrize(
+    ("count", "rows", "excluded_before", "excluded"),
+    [
+        (4, 3, (), ()),
+        (4, 10, ("*.u",), ()),
+        (12, 10, (), ()),
+        (12, 3, (), ()),
+        (12, 30, (), ()),
+        (12, 10, (), ("*.u",)),
+    ],
+)
+def test_no_change_is_lost_if_the_settings_change_before_a_request_is_repeated(
+    source: Database, count: int, rows: int, excluded_before: tuple[str, ...], excluded: tuple[str, ...]
+) -> None:
+    """A transaction inserts ``count`` rows in each of two tables, and a request has ten changes at first."""
+
+    def configure(rows: int, excluded: tuple[str, ...]) -> None:
+        webhook = Webhook(receiver.url, {"Authorization": "Bearer secret"}, rows=rows)
+        selection = Selection(("parts",), excluded)
+        task.settings = replace(task.settings, selection=selection, webhook=webhook, first_copy=False)
+
+    source.run("DROP DATABASE IF EXISTS parts", "CREATE DATABASE parts", "USE parts")
+    source.run("CREATE TABLE parts.t (id INT PRIMARY KEY)", "CREATE TABLE parts.u LIKE parts.t")
+    with receiving() as receiver:
+        task = Task(source, source, "search")
+        task.notes = Memory()
+        configure(10, excluded_before)
+        with task:
+            until(lambda: bool(task.notes.stored), task)
+            source.run("INSERT INTO parts.t VALUES (-1)")
+            until(lambda: "parts.t" in receiver.rows, task)
+            receiver.faults = [200] * (count // 10) + [None] * 5
+            inserts = (f"INSERT INTO parts.{table} VALUES ({number})" for number in range(count) for table in "tu")
+            source.run("BEGIN", *inserts, "COMMIT")
+            with pytest.raises(UnreachableError):
+                task.fail()
+        receiver.faults = []
+        configure(rows, excluded)
+        source.run("INSERT INTO parts.t VALUES (100)")
+        with task:
+            until(lambda: 100 in receiver.rows["parts.t"], task)
+        assert set(receiver.rows["parts.t"]) == {-1, *range(count), 100}
+        told = {table for table, cause in receiver.notices if "come twice" in cause}
+        is_split_anew = count > 10 and (rows, excluded) != (10, ())
+        assert told == ({"parts.t", "parts.u"} if is_split_anew else set())
+        receiver.misfits = [change for change in receiver.misfits if change["table"] not in told]

@@ -2,16 +2,18 @@
 
 The program cannot store them together with the checkpoint. So a request comes twice if its response was lost, or if the
 replicator ended before it had noted the response. It then has the same number and the same changes: before each
-request, the sink stores its number and the transaction that it ends with.
+request, the sink stores its number and the transaction that it ends with. The parts of a large transaction are all
+repeated, and only the same settings give the same parts.
 
 Notices are stored with the checkpoint until the program has taken them.
 """
 
 from __future__ import annotations
 
+import hashlib
 import json
 import time
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.positions import Position
@@ -60,9 +62,9 @@ class WebhookSink(RecordSink):
         self._rows = webhook.rows
         self._client = WebhookClient(webhook)
         self._notes = context.notes
-        self._changes: list[tuple[bytes, int]] = []
-        """What was written and not sent, and its size without what depends on the server and the time: changes that are
-        repeated must come in the same requests."""
+        self._changes: list[tuple[bytes, int, TableName]] = []
+        """What was written and not sent, its size, and its table. The size is without what depends on the server and
+        the time: changes that are repeated must come in the same requests."""
         self._size = 0
         self._has_new_notices = False
 
@@ -92,25 +94,54 @@ class WebhookSink(RecordSink):
         self._next = self._first
         self._notices = dict.fromkeys(map(tuple, stored.get("notices", ())))
         """The table, the column and the cause of each, in their order."""
-        left_out = stored.get("left_out", None if "position" in stored else ())
-        self._left_out = None if left_out is None else {TableName(*name) for name in left_out}
-        """The tables that the task has copied, and that its settings have then left out. None if that is unknown: the
-        first release has not stored its patterns."""
+        self._left_out = {TableName(*name) for name in stored.get("left_out") or ()}
+        """The tables that the task has copied, and that its settings have then left out."""
+        self._is_upgraded: bool = stored.get("upgraded", "position" in stored and stored.get("left_out") is None)
+        """Then it may have left out any other table, too: the first release has not stored its patterns."""
+        self._dropped: set[str] = set(stored.get("dropped", ()))
+        """Databases that the settings have left out before the task came to their DROP. That names no tables."""
+        self._open_recovery(stored)
+
+    def _open_recovery(self, stored: Mapping[str, Any]) -> None:
+        """Prepare to repeat the last requests. The program passes over their numbers, whatever they have now."""
+        self._fingerprint = _make_fingerprint(self._settings, self._rows)
+        self._before = self._last_selection()
+        self._split = {TableName(*name) for name in stored.get("split") or ()} if self.is_recovering else set()
+        """The tables of the requests since the checkpoint, if those are parts of a transaction."""
+        # The first release has not stored this.
+        self._repeats_whole = self.is_recovering and stored.get("split") == []
+        if self._split and stored["fingerprint"] != self._fingerprint:
+            for name in sorted(self._split):
+                self.note_unlogged(
+                    name, "the settings were changed within a transaction, so its first changes come twice"
+                )
+            self._forget_requests()
 
     def start(self, position: Position, *, is_new: bool) -> None:
         super().start(position, is_new=is_new)
-        before = self._last_selection()
-        if before != self._selection and self._left_out is not None:
-            # The program also has rows of the tables that the source has lost since the checkpoint.
-            since = position if position.server == self._source.server.identity else Position("", 0, "")
-            names = *self._source.tables(before), *filter(before.has, LaterTables(self._source).list_removed(since))
-            self._left_out.update(name for name in names if not self._selection.has(name))
+        before, selection = self._before, self._selection
+        if before == selection:
+            return
+        # The program also has rows of the tables that the source has lost since the checkpoint.
+        since = position if position.server == self._source.server.identity else Position("", 0, "")
+        later = LaterTables(self._source)
+        names = *self._source.tables(before), *filter(before.has, later.list_removed(since))
+        self._left_out.update(name for name in names if not selection.has(name))
+        for database in sorted(filter(selection.has_database, self._dropped)):
+            self._dropped.remove(database)
+            self._note_dropped_database(database)
+        dropped = filter(before.has_database, later.list_dropped_databases(since))
+        self._dropped.update(database for database in dropped if not selection.has_database(database))
 
     def _list_copied(self) -> list[TableName]:
-        return sorted(self._left_out or ())
+        return sorted(self._left_out)
 
     def _was_copied(self, name: TableName) -> bool:
-        return self._left_out is None or name in self._left_out
+        return self._is_upgraded or name in self._left_out
+
+    def wants_rows(self, name: TableName) -> bool:
+        # A table that is newly included would go into the request that is repeated.
+        return super().wants_rows(name) and not (self._repeats_whole and not self._before.has(name))
 
     def list_targets(self, database: str) -> list[TableName]:
         return [TableName(database, "*")]
@@ -143,11 +174,11 @@ class WebhookSink(RecordSink):
         for key, value, _ in records:
             if value is None:
                 continue
-            if self.is_full:
+            if self.is_full and not self._repeats_whole:
                 self._send_part(gtid)
             change = start + (key or b"null") + b"," + value[1:]
             size = value.rindex(b',"source":{')
-            self._changes.append((change, size))
+            self._changes.append((change, size, table))
             self._size += size
 
     def reach(self, checkpoint: Checkpoint, gtid: str | None) -> None:
@@ -166,10 +197,15 @@ class WebhookSink(RecordSink):
     def _pass(self, *, now: bool = False) -> None:
         """Everything up to the end that was reached has been taken."""
         self.checkpoint = self._reached.checkpoint
-        self._first = self._next = self._sent + 1
-        self.ends_with = None
+        self._reached = replace(self._reached, changes=0)
+        self._forget_requests()
         # If this is lost, the next runner sends the last request once more.
         self._note(now=now)
+
+    def _forget_requests(self) -> None:
+        """What follows the checkpoint gets new numbers."""
+        self._first = self._next = self._sent + 1
+        self.ends_with, self._split, self._repeats_whole = None, set(), False
 
     def _send_part(self, gtid: str | None) -> None:
         """Send a part of a transaction that is too large for one request."""
@@ -177,11 +213,10 @@ class WebhookSink(RecordSink):
             # The transactions before are complete. Each request for a part belongs to this one alone.
             self._send(self._reached.changes, self._reached.gtid)
             self._pass()
-            self._reached = replace(self._reached, changes=0)
         if self.is_full:
-            self._send(len(self._changes), gtid)
+            self._send(len(self._changes), gtid, is_part=True)
 
-    def _send(self, count: int, gtid: str | None) -> None:
+    def _send(self, count: int, gtid: str | None, *, is_part: bool = False) -> None:
         """Send the first changes: of transactions up to ``gtid``, or of the snapshot.
 
         Rows of the snapshot may be others when they are read again, so they never get the same number.
@@ -190,19 +225,20 @@ class WebhookSink(RecordSink):
         is_repeated = number <= self._sent
         self.ends_with = gtid
         self._sent = max(self._sent, number)
-        self._note(now=True)
         changes, self._changes = self._changes[:count], self._changes[count:]
-        self._size = sum(size for _, size in self._changes)
+        self._size = sum(size for _, size, _ in self._changes)
+        if gtid is not None and (is_part or self._split):
+            self._split.update(table for _, _, table in changes)
+        self._note(now=True)
         head: dict[str, object] = {"task": self._task, "number": number}
         if self._notices:
             head["notices"] = [
                 {"table": table, "column": column or None, "cause": cause} for table, column, cause in self._notices
             ]
         start = json.dumps(head, ensure_ascii=False)[:-1].encode()
+        body = start + b',"changes":[' + b",".join(change for change, _, _ in changes) + b"]}"
         try:
-            self._client.post(
-                start + b',"changes":[' + b",".join(change for change, _ in changes) + b"]}", f"{self._task}-{number}"
-            )
+            self._client.post(body, f"{self._task}-{number}")
         except ConflictError as error:
             if not count:
                 raise ReplicationError(f"{error}. It must take a request that has only notices") from error
@@ -232,10 +268,20 @@ class WebhookSink(RecordSink):
             "first": self._first if self.ends_with is not None else self._sent + 1,
             "sent": self._sent,
             "ends_with": self.ends_with,
+            "split": sorted(self._split),
+            "fingerprint": self._fingerprint,
             "notices": list(self._notices),
-            "left_out": None if self._left_out is None else sorted(self._left_out),
+            "left_out": sorted(self._left_out),
+            "upgraded": self._is_upgraded,
+            "dropped": sorted(self._dropped),
         }
         self._notes.write(json.dumps(content, ensure_ascii=False), now=now)
+
+
+def _make_fingerprint(settings: TaskSettings, rows: int) -> str:
+    """Of the settings that decide which changes are in which part of a transaction."""
+    shape = [rows, settings.truncates, asdict(settings.selection)]
+    return hashlib.sha256(json.dumps(shape, sort_keys=True).encode()).hexdigest()[:16]
 
 
 def _checkpoint(stored: Mapping[str, Any]) -> Checkpoint:

@@ -61,8 +61,15 @@ class LaterTables:
 
     def list_removed(self, position: Position) -> set[TableName]:
         """The tables that the log from a position on names in a DROP TABLE or a rename. This reads all of it."""
+        return {name for each in self._read_all(position) for name in each.tables if _may_remove(each, name)}
+
+    def list_dropped_databases(self, position: Position) -> set[str]:
+        """The databases that the log from a position on drops or replaces. This reads all of it."""
+        return {each.database for each in self._read_all(position) if _drops_database(each)}
+
+    def _read_all(self, position: Position) -> list[Statement]:
         self._log.finds(lambda _: False, position, "tables")
-        return {name for each in self._log.statements for name in each.tables if _may_remove(each, name)}
+        return self._log.statements
 
 
 class _ReadAhead:
@@ -137,9 +144,13 @@ def _may_create(statement: Statement, name: TableName) -> bool:
 def _may_remove(statement: Statement, name: TableName) -> bool:
     if statement.action is Action.DROP_TABLE or statement.removes_table:
         return name in statement.tables
-    if statement.action is Action.DROP_DATABASE or statement.replaces:
+    if _drops_database(statement):
         return statement.database == name.schema
     return name in statement.moves
+
+
+def _drops_database(statement: Statement) -> bool:
+    return statement.action is Action.DROP_DATABASE or statement.replaces
 
 
 def _may_add(statements: list[Statement], key: ForeignKey) -> bool:

@@ -16,6 +16,8 @@ from corral.mysql.settings import ConflictRule
 from corral.mysql.sinks.database.row_statements import RowWriter
 from corral.mysql.sinks.database.target import Target
 from corral.mysql.source.database import Source
+from corral.mysql.source.json_paths import ChunkReader
+from corral.mysql.source.json_types import JsonTypes
 from corral.mysql.verify.comparison import compare
 from corral.mysql.verify.repair import Repair
 from tests.support.interop.databases import Database
@@ -155,6 +157,66 @@ def test_types_are_copied_compared_and_repaired(pair):
         task.catch_up()
         del tables[2:]
         check()
+
+
+def test_what_earlier_rows_teach_hides_no_type(pair, monkeypatch):
+    source, target = pair
+    usual = """'{"n": -1, "f": 1.5, "day": "2020-01-02", "at": "Flat 2, 17 High Road", "list": [{"a": 1}, [2, 3]]}'"""
+    other_shapes = ["""'{"n": [1], "f": [[1.5]], "list": {"a": 18446744073709551615}}'""", "'[7]'"]
+    values = ["1.5", "-1.5", "CAST(2 AS DECIMAL)", "DATE'2020-01-02'", "TIME'-100:00:00'", "NOW()", "_binary'x'", "2e0"]
+    paths = ["$", "$.n", "$.f", "$.day", "$.at", "$.new", "$.list[0].a", "$.list[1][0]", "$.list[2]"]
+    odd = [f"JSON_SET({usual}, '{path}', {value})" for path in paths for value in values]
+    keys = ["", "a.b", 'a"b', "a\\", "\n", "*", "ü", "2020-01-02", "n "]
+    for value in ("1.5", "0.12345678901234567e0"):
+        odd += [f"JSON_OBJECT('n', 1, _utf8mb4 X'{key.encode().hex()}', {value})" for key in keys]
+    odd += [
+        # One member at two of the paths, or a string that is no suspect, must not make up for another member.
+        "JSON_OBJECT('n', 1, 'new', 1.5)",
+        "JSON_OBJECT('f', JSON_ARRAY(1), 'new', 1.5)",
+        "JSON_OBJECT('list', JSON_OBJECT('a', 1), 'new', 1.5)",
+        "JSON_OBJECT('day', '1', 'new', DATE'2020-01-02')",
+        "JSON_OBJECT('at', '2020-01-02', 'day', DATE'2020-01-02')",
+        "JSON_ARRAY(1.7976931348623157e308, 5e-324, 1.50)",
+    ]
+    documents = [*other_shapes, "'7'", "NULL", *[usual] * 696, *odd]
+    rows = ", ".join(f"({number}, {document}, NULL)" for number, document in enumerate(documents))
+    source.run(
+        "CREATE DATABASE taught",
+        "CREATE TABLE taught.t (id INT PRIMARY KEY, d JSON, e JSON)",
+        f"INSERT INTO taught.t VALUES {rows}, (9999, '1', JSON_ARRAY(1.5))",
+    )
+    with Task(source, target, "taught", include=("taught",)) as task:
+        task.catch_up()
+    assert differences(task) == []
+    texts = "SELECT CAST(d AS CHAR) FROM taught.t ORDER BY id"
+    assert target.run(texts) == source.run(texts)
+
+    with closing(Source(address(source))) as server:
+        schema = server.schema(TableName("taught", "t"))
+        reader, types = server.reader(schema), JsonTypes(server, schema)
+        read_where, read_again = types.read_where, []
+        monkeypatch.setattr(types, "read_where", lambda *given: read_again.append(given) or read_where(*given))
+        chunks = ChunkReader(reader, types)
+
+        def check(condition, meanwhile="DO 0"):
+            def read(expressions):
+                found = reader.read(condition, 1000, expressions)
+                source.run(meanwhile)
+                return found
+
+            assert repr(chunks.read(read)) == repr(read_where(reader, condition))
+
+        check("id < 10")
+        check("id BETWEEN 2 AND 699")
+        assert not read_again
+        check("TRUE")
+        assert read_again
+        check("id BETWEEN 690 AND 700", "DELETE FROM taught.t WHERE id = 700")
+        # After a chunk with mostly typed rows, all types are listed at once.
+        read_again.clear()
+        check("id > 700")
+        check("TRUE")
+        assert not read_again
 
 
 def test_equal_values_are_told_apart(pair):

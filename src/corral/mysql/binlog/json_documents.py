@@ -11,6 +11,8 @@ MARK: Final = "\ud800"
 """Begins a string that stands for a value with an SQL type: ``DATE 2020-01-02``. No UTF-8 text has this character."""
 JSON_TABLE_SINCE: Final = (8, 0, 14)
 """The first version of MySQL whose JSON_TABLE can read and write such values."""
+SIMPLE_KEY: Final = re.compile(r'[^"\\\x00-\x1f]+')
+"""A key that every version finds by a path in which it stands between quotes."""
 _MARKED: Final = re.compile(f'"{MARK}(?:DECIMAL ([^"]*)"|\\w+ ([^"]*"))')
 _STRING_OR_FRACTION: Final = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"|(-?\d+(?=[.e])(?:\.\d+)?(?:e[-+]?\d+)?)')
 
@@ -44,12 +46,16 @@ def unmarked(text: str) -> str:
 def parse_json(text: str) -> Any:
     """The value of a text, with marks if it is TypedJson."""
     marked = text.marked if isinstance(text, TypedJson) else text
-    return json.loads(marked, parse_float=Number, parse_int=_integer if "-0" in marked else None)
+    return (_WITH_SIGNED_ZERO if "-0" in marked else _DECODER).decode(marked)
 
 
 def _integer(text: str) -> int | Number:
     """MySQL 5.7 shows the DOUBLE -0.0 as -0, and an int would lose the sign."""
     return Number("-0.0") if text == "-0" else int(text)
+
+
+_DECODER: Final = json.JSONDecoder(parse_float=Number)
+_WITH_SIGNED_ZERO: Final = json.JSONDecoder(parse_float=Number, parse_int=_integer)
 
 
 def write_json(value: Any) -> str:

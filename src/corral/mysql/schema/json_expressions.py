@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any, Final
 
-from corral.mysql.binlog.json_documents import JSON_TABLE_SINCE, MARK, Number, TypedJson, parse_json
+from corral.mysql.binlog.json_documents import JSON_TABLE_SINCE, MARK, SIMPLE_KEY, Number, TypedJson, parse_json
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.literals import literal_writer
@@ -17,9 +17,11 @@ from corral.mysql.schema.literals import literal_writer
 SUBQUERY: Final = b"(SELECT v FROM JSON_TABLE("
 """Begins an expression for which the server makes a temporary table. Its time grows with the square of their number."""
 
-_MAY_BE_INEXACT: Final = re.compile(r"[0-9.](?:(?<=\.)[0-9]+0\b|[0-9.]{15}|(?<!\.)e[-+]?[0-9]+(?:[,\]}]|$))")
-"""Numbers that the server's parser may change: with zeros at the end, more than 15 digits, or an exponent. With one
-first character for all three, the search is three times as fast."""
+_INEXACT_FRACTION: Final = re.compile(r"\.[0-9]++(?![^\s,\]}eE])(?:(?<=[0-9]0)|(?<=[0-9.]{16}))")
+"""With zeros at the end, or more than 14 digits."""
+_EXPONENT: Final = re.compile(r"e(?<=[0-9]e)[-+]?[0-9]++(?![^\s,\]}])")
+_MAX_REPLACED: Final = 20
+"""Members of a document. With more, their paths cost more than they save."""
 _LONG_TIMES_SINCE: Final = (9, 6, 0)
 """The first version that is known to store all times in JSON as they are."""
 _KEEPS_TIMES: Final = "CAST(CAST(TIME'32:00:00' AS JSON) AS CHAR) LIKE '%32%'"
@@ -50,15 +52,23 @@ class JsonWriter:
 
     def __call__(self, value: str | None) -> bytes:
         """Raises ReplicationError."""
-        if value is None or not (isinstance(value, TypedJson) or _MAY_BE_INEXACT.search(value)):
+        if value is None or not (isinstance(value, TypedJson) or _may_be_inexact(value)):
             return _text(value)
         document = parse_json(value)
         if isinstance(document, list | dict):
-            return self._member(document)
+            return self._replaced(value, document) or self._member(document)
         if isinstance(document, Number) or (isinstance(document, str) and document.startswith(MARK)):
             # As the member of an array, a string stays a string.
             return b"JSON_EXTRACT(" + self._member([document]) + b", '$[0]')"
         return _text(value)
+
+    def _replaced(self, text: str, document: list[Any] | dict[str, Any]) -> bytes | None:
+        """The text with expressions for only the members that need them, which is faster. None if that cannot be."""
+        found: list[tuple[str, str]] = []
+        if not _find_inexact(document, "$", found) or len(found) > _MAX_REPLACED:
+            return None
+        changes = b"".join([b", %s, %s" % (_text(path), self._member(member)) for path, member in found])
+        return b"JSON_REPLACE(%s%s)" % (_text(text), changes) if found else _text(text)
 
     def _member(self, value: Any) -> bytes:
         if isinstance(value, Number):
@@ -112,6 +122,30 @@ class JsonWriter:
         if hours > _MAX_HOURS:
             return None
         return f"CAST(IF({_KEEPS_TIMES}, '{text}', '{sign}{hours}:{rest}') AS TIME(6))"
+
+
+def _may_be_inexact(text: str) -> bool:
+    """Whether the server's parser may change a number. Two searches that each begin with one character are fastest."""
+    return bool(_INEXACT_FRACTION.search(text) or _EXPONENT.search(text))
+
+
+def _find_inexact(parent: list[Any] | dict[str, Any], path: str, found: list[tuple[str, str]]) -> bool:
+    """Add the members that their text does not give, with their paths. Returns whether they can be replaced."""
+    for key, member in enumerate(parent) if isinstance(parent, list) else parent.items():
+        kind = type(member)
+        if kind is Number and "e" in member.lower():
+            # The parser refuses some numbers near the limits of a DOUBLE.
+            return False
+        is_parent = kind is dict or kind is list
+        if is_parent or (kind is str and member[:1] == MARK) or (kind is Number and _INEXACT_FRACTION.search(member)):
+            if isinstance(key, str) and not SIMPLE_KEY.fullmatch(key):
+                return False
+            below = f'{path}."{key}"' if isinstance(key, str) else f"{path}[{key}]"
+            if not is_parent:
+                found.append((below, member))
+            elif not _find_inexact(member, below, found):
+                return False
+    return True
 
 
 def _number(text: Number) -> bytes:

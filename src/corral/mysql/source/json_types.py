@@ -250,12 +250,13 @@ def _candidates(parent: Any, key: int | str, document: str, path: str) -> Iterat
                 yield from _candidates(value, name, document, f"{path}.{write_json(name)}")
             else:
                 # No path of MySQL 5.7 names the empty key, but it is the first of all.
-                yield from _candidates(value, name, _extracted(document, f"{path}.*"), "$[0]")
+                yield from _candidates(value, name, extracted(document, f"{path}.*"), "$[0]")
     elif type(value) in (Number, int) or (
         isinstance(value, str) and (value[:1] == MARK or _MAY_BE_TYPED.fullmatch(value))
     ):
-        yield parent, key, _extracted(document, path)
+        yield parent, key, extracted(document, path)
 
 
-def _extracted(document: str, path: str) -> str:
+def extracted(document: str, path: str) -> str:
+    """SQL for the value at a path."""
     return f"JSON_EXTRACT({document}, {text_literal(path)})"

@@ -25,11 +25,12 @@ from typing import TYPE_CHECKING, Any, Final
 import pymysql
 
 from corral.mysql.binlog.tables import Kind
+from corral.mysql.source.json_paths import ChunkReader
 from corral.mysql.source.json_types import JsonTypes
 from corral.mysql.source.sorting import with_room_to_sort
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator
+    from collections.abc import Collection, Iterable, Iterator, Sequence
 
     from corral.mysql.binlog.events import Rows
     from corral.mysql.binlog.positions import Position
@@ -136,7 +137,7 @@ class Snapshot:
         self._step: SnapshotStep | _Missing | None = None
         self._order: list[TableName] = []
         self._limit = _FIRST_ROWS
-        self._reader: tuple[TableSchema, TableReader, Table] | None = None
+        self._reader: tuple[TableSchema, TableReader, Table, ChunkReader | None] | None = None
 
     def update(self, name: TableName, state: TableState | None) -> None:
         """Set the state of a table; None forgets it."""
@@ -263,13 +264,16 @@ class Snapshot:
         if self._reader is None or self._reader[0] != schema:
             needs_values = self._for_records or self._selection.condition(schema.name)
             reader = self._source.reader(schema if needs_values else _as_text(schema), with_generated=self._for_records)
-            self._reader = schema, reader, self._table(schema, reader)
-        _, reader, table = self._reader
-        types = self._json_types(schema)
-        rest, expressions = self.pending[schema.name].rest, types.expressions if types else ()
-        rows = with_room_to_sort(self._source, lambda: reader.read(rest, self._limit, expressions, locks=locks))
-        if types:
-            rows = types.add(reader, rows)
+            types = self._json_types(schema)
+            typed = ChunkReader(reader, types) if types and types.columns else None
+            self._reader = schema, reader, self._table(schema, reader), typed
+        _, reader, table, typed = self._reader
+        rest = self.pending[schema.name].rest
+
+        def read(expressions: Sequence[str] = ()) -> list[tuple[Any, ...]]:
+            return with_room_to_sort(self._source, lambda: reader.read(rest, self._limit, expressions, locks=locks))
+
+        rows = typed.read(read) if typed else read()
         end = self._source.log_end()
         is_last = len(rows) < self._limit
         result = TableState(Phase.DONE) if is_last else TableState(Phase.COPYING, reader.rest_after(rows[-1]))

@@ -5,6 +5,7 @@ Such records are in neither cluster, so no comparison finds them. Callers read t
 
 from __future__ import annotations
 
+import logging
 from typing import TYPE_CHECKING
 
 from corral.kafka.admin.identity import fetch_identities
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.state import Entries
+
+log = logging.getLogger("corral.move")
 
 
 def find_gone(
@@ -111,6 +114,12 @@ def find_losses(
     if any(loss.partition.topic in ended for loss in deleted):
         # No run passes over what a move back writes to a promoted topic.
         returning = ended & taken_topics(read_source_state())
+        if doubtful := returning & {loss.partition.topic for loss in deleted}:
+            log.warning(
+                "%s: offsets after the promotion are deleted at %s. They count as copies of the move back, so records"
+                " of a producer that still wrote there would be lost unnoticed",
+                *(", ".join(sorted(doubtful)), source.bootstrap_servers),
+            )
         deleted = [loss for loss in deleted if loss.partition.topic not in returning]
     return [*deleted, *lost_with(gone, positions, {})]
 

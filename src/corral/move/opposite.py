@@ -4,19 +4,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.kafka.admin.single_records import fetch_records
-from corral.kafka.protocol.partitions import EARLIEST, LATEST
 from corral.move.checkpoints.bindings import find_conflicts
 from corral.move.checkpoints.topic import SLOTS, fetch_progress, read_state
 from corral.move.client import MoveClient, with_client
-from corral.move.copy.fetching import walk
 from corral.move.copy.loop_prevention import LoopPrevention, moves_from
 from corral.move.copy.reading import find_uncopied
-from corral.move.state import STARTS, suspended_rules, topics_given_at
+from corral.move.own_start import find_own_start
+from corral.move.state import BINDING, PROMOTED, suspended_rules, topics_given_at
 from corral.move.topic_settings import COPIED_BY
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
+    from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 
     from corral.kafka.client.properties import ClientProperties
     from corral.kafka.protocol.partitions import TopicPartition
@@ -36,54 +34,44 @@ async def _fetch_opposite(
     return maps
 
 
-async def fetch_copied_ends(source: MoveClient, target: MoveClient) -> dict[TopicPartition, int]:
-    """Where the records of the source begin that are not copies, in topics that were copied with their offsets.
+async def fetch_copied_ends(
+    source: MoveClient, target: MoveClient, topics: Container[str], starts: Mapping[TopicPartition, int]
+) -> dict[TopicPartition, int]:
+    """Where the records of the source begin that are not copies, in those topics that were copied with their offsets.
 
     The same move may have made ordinary copies later, with the source's own records before them. Those copies name
-    their producer. Raises ClientError, MoveError.
+    their producer. ``starts`` has what an earlier run has found. Raises ClientError, MoveError.
     """
+    maps = await _fetch_opposite(source, target, keeping_offsets=True)
+    kept = {each: spans for each, known in maps.items() if each.topic in topics and (spans := known.kept_spans())}
+    if not kept:
+        return {}
+    state, _ = await read_state(source)
+    # The first release has stored neither promotions nor the ids of topics.
+    promoted, bound = ({key[2] for key in state if key[0] == kind} for kind in (PROMOTED, BINDING))
+    recreated = await find_created(target, source, {topic for topic, _ in kept} - bound)
     loop_prevention = LoopPrevention(source, target, (await target.metadata()).cluster_id)
     ends: dict[TopicPartition, int] = {}
-    for partition, known in (await _fetch_opposite(source, target, keeping_offsets=True)).items():
-        for span in known.kept_spans():
-            # After a gap come ordinary copies whose offsets match by chance, or an earlier release has lost records.
-            is_next = span.start <= ends.get(partition, span.start)
-            if is_next or await find_uncopied(source.properties, loop_prevention, partition, span) is not None:
-                ends[partition] = max(ends.get(partition, 0), span.stop)
-    if not ends:
-        return ends
-    state, _ = await read_state(source)
-    # The first release has stored neither starts nor the ids of topics.
-    older = {topic for topic, _ in ends} - {key[2] for key in state if key[0] == STARTS}
-    recreated = await find_created(target, source, older)
-    for each in [each for each in ends if each.topic in older]:
-        ends[each] = 0 if each.topic in recreated else await _find_own_start(source, target, each, ends[each])
+    for partition, spans in kept.items():
+        if partition.topic in promoted and partition.topic in bound:
+            ends[partition] = await _find_kept_end(source, loop_prevention, partition, spans)
+        elif partition in starts:
+            # The target may have deleted the offsets since then that told it.
+            ends[partition] = starts[partition]
+        elif partition.topic not in recreated:
+            ends[partition] = await find_own_start(source, target, loop_prevention, partition, spans)
     return ends
 
 
-async def _find_own_start(source: MoveClient, target: MoveClient, partition: TopicPartition, end: int) -> int:
-    """Where the source's own records begin, for copies up to ``end`` that the first release may have promoted.
-
-    It has left out the offsets of the last markers and aborted records, so own records got those.
-    """
-    for client in (source, target):
-        (topic,) = (await client.metadata([partition.topic])).topics
-        if partition.partition >= len(topic.partitions):
-            return 0
-    if await target.offset(partition, LATEST) < end:
-        # The log with the originals was deleted, so the copies must come back, too.
-        return 0
-    start, first = min(end, await source.offset(partition, LATEST)), await target.offset(partition, EARLIEST)
-    while start > first and await _is_hidden(target, partition, start - 1):
-        start -= 1
-    return start
-
-
-async def _is_hidden(client: MoveClient, partition: TopicPartition, offset: int) -> bool:
-    """Whether an offset has a marker or an aborted record. One that compaction has removed proves nothing."""
-    if [each async for each in walk(client, *partition, offset, offset + 1)]:
-        return False
-    return any(each.offset == offset for each in await fetch_records(client, partition, offset))
+async def _find_kept_end(
+    source: MoveClient, loop_prevention: LoopPrevention, partition: TopicPartition, spans: Sequence[range]
+) -> int:
+    end = spans[0].stop
+    for span in spans[1:]:
+        # After a gap come ordinary copies whose offsets match by chance, or an earlier release has lost records.
+        if span.start <= end or await find_uncopied(source.properties, loop_prevention, partition, span) is not None:
+            end = max(end, span.stop)
+    return end
 
 
 async def find_unpromoted(source: MoveClient, target: MoveClient, topics: Iterable[Topic]) -> set[str]:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.client.errors import ClientError
 from corral.move.checkpoints.bindings import read_conflicts
 from corral.move.checkpoints.ranges import OffsetMap
-from corral.move.checkpoints.reports import write_ended
+from corral.move.checkpoints.reports import write_ended, write_promoted
 from corral.move.checkpoints.topic import copied_until_of, read_progress, read_state
 from corral.move.client import CLIENT_ID, MoveClient, with_client
 from corral.move.copy.fetching import find_other
@@ -68,7 +68,9 @@ def promote_topics(
             ends = _complete_ends(source, target, list(copies), ends)
         with_client(target, partial(_extend, ends))
         for name, topics in moves.items():
-            _complete_checkpoints(target, state, name, [copies[each] for each in begun_topics(state, name) & {*topics}])
+            begun = begun_topics(state, name) & {*topics}
+            _complete_checkpoints(target, state, name, [copies[each] for each in begun])
+            with_client(target, partial(write_promoted, move=name, topics=begun))
     except (ClientError, MoveError):
         for name in copies:
             change_settings(target, name, {COPIED_BY: CLIENT_ID})

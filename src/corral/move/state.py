@@ -38,6 +38,7 @@ LOSS: Final = "loss"
 LOST_TOPIC: Final = "lost-topic"
 PATTERN: Final = "pattern"
 PRODUCER: Final = "producer"
+PROMOTED: Final = "promoted"
 SETTINGS: Final = "settings"
 STARTS: Final = "starts"
 TIME_RULES: Final = "time-rules"
@@ -171,6 +172,11 @@ def starts_in(state: Entries, move: str) -> dict[TopicPartition, int]:
         for (topic,), starts in state_of(state, STARTS, move).items()
         for index, start in enumerate(starts)
     }
+
+
+def bound_starts(state: Entries, move: str) -> dict[TopicPartition, int]:
+    """Those of :func:`starts_in` that are final, because a run has gone on to copy their topics."""
+    return {each: start for each, start in starts_in(state, move).items() if binding_of(state, move, each.topic)}
 
 
 def young_topics(state: Entries, move: str, topics: Iterable[str], source_id: str | None) -> set[str]:

@@ -59,6 +59,7 @@ from corral.move.state import (
     REPORT_S,
     Report,
     begun_topics,
+    bound_starts,
     choose_starts,
     describe_accepted,
     describe_losses,
@@ -380,7 +381,7 @@ class Worker:
         # They were promoted: the target's own producers write to them now.
         plan.block(dict.fromkeys(others, "it is not a copy any more"))
         try:
-            await self._leave_out_copies(source, target, plan)
+            await self._leave_out_copies(source, target, state, plan)
             starts = await self._record_starts(target, state, plan, copied_until_of(maps))
             if is_first:
                 await self._record_patterns(target, plan)
@@ -420,13 +421,13 @@ class Worker:
             log.error("%s", late[topic])
         self._late = late
 
-    async def _leave_out_copies(self, source: MoveClient, target: MoveClient, plan: Plan) -> None:
+    async def _leave_out_copies(self, source: MoveClient, target: MoveClient, state: Entries, plan: Plan) -> None:
         """What the opposite move copies with its offsets must not return, also if it begins after this run."""
         unpromoted = await find_unpromoted(source, target, plan.topics.values())
         plan.block(dict.fromkeys(unpromoted, "it has only copies from the target"))
         others = plan.topics.keys() - unpromoted
-        if others - self._ended_copies:
-            self._copied_ends |= await fetch_copied_ends(source, target)
+        if new := others - self._ended_copies:
+            self._copied_ends |= await fetch_copied_ends(source, target, new, bound_starts(state, self._name))
         self._ended_copies = others
 
     async def _record_starts(

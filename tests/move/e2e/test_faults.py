@@ -30,7 +30,7 @@ from corral.move.copy.time_rules import TimeRules
 from corral.move.copy.writing import Writer
 from corral.move.errors import PartitionError
 from corral.move.group_offsets import Group, commit
-from corral.move.inventory import PROGRESS_TOPIC, add_partitions, change_settings, read_topics
+from corral.move.inventory import PROGRESS_TOPIC, add_partitions, change_settings, read_ends, read_topics
 from corral.move.verify import consuming
 from corral.move.worker import Worker
 from corral.testing import Broker
@@ -721,13 +721,15 @@ def test_own_records_come_behind_all_offsets_of_the_source(brokers, monkeypatch,
     assert "1 record copied" in move(brokers, name, "run", "--once")
     create_group(source, "classic", name, (name, 0), 12)
     assert "from 12 to 11" in move(brokers, name, "cutover", name)
+    # After today's promotion, a move back need not read the old topic.
+    monkeypatch.setattr("corral.move.opposite.find_own_start", None)
     assert "1 record copied" in move((target, source), name, "run", "--once")
     assert "the same, 12 and 12 records" in move(brokers, name, "verify")
     # What the move back has copied is not missing.
     move(brokers, name, *keeping)
 
 
-def test_late_records_of_a_promoted_topic_are_named_after_their_deletion(brokers):
+def test_late_records_of_a_promoted_topic_are_named_after_their_deletion(brokers, caplog):
     source, target = brokers
     for topic in ("straggling-late", "straggling-back", "straggling-quiet"):
         source.create_topic(topic)
@@ -740,7 +742,7 @@ def test_late_records_of_a_promoted_topic_are_named_after_their_deletion(brokers
     # With the copy from the move back, and its transaction marker.
     delete_records(source, ("straggling-back", 0), 5)
     delete_records(source, ("straggling-quiet", 0), 3)
-    move(brokers, "straggling", "verify")
+    assert "straggling-back: offsets after the promotion" in move(brokers, "straggling", "verify") + caplog.text
     write(source, "straggling-late", range(3, 5))
     delete_records(source, ("straggling-late", 0), 5)
     for output in (move(brokers, "straggling", "verify", status=1), move(brokers, "straggling", "status")):
@@ -779,33 +781,77 @@ def test_a_group_keeps_its_offset_in_a_promoted_topic_with_more_partitions(broke
     assert "from 4 to 4" in move(brokers, "widened", "cutover", "widened")
 
 
-@pytest.mark.parametrize("count", [2, 6])
-def test_own_records_at_the_offsets_of_hidden_ones_come_back(brokers, monkeypatch, count):
-    source, target = brokers
-    name = f"overlapping{count}"
-    source.create_topic(name)
-    producer = producer_of(source, **{"transactional.id": name})
+def promote_as_the_first_release(brokers, monkeypatch, name, topics):
+    """Its copies end with their last record, and it has stored neither starts nor ids."""
+    with monkeypatch.context() as patch:
+        patch.setattr(same_offsets, "extend_to", lambda *_: asyncio.sleep(0))
+        patch.setattr("corral.move.worker.write_starts", lambda *_: asyncio.sleep(0))
+        patch.setattr("corral.move.worker.bind", lambda *_: asyncio.sleep(0, {}))
+        move(brokers, name, "run", "--once", "--keep-offsets")
+    for topic in topics:
+        change_settings(endpoint(brokers[1]), topic, {"corral.copied.by": None})
+    wait_until(lambda: not any(settings_of(brokers[1], topic).get("corral.copied.by") for topic in topics))
+
+
+def write_with_hidden_end(broker, topic):
+    """Two committed records, and four offsets with markers and aborted records."""
+    producer = producer_of(broker, **{"transactional.id": topic})
     producer.init_transactions()
     for end in (producer.commit_transaction, producer.abort_transaction):
         producer.begin_transaction()
-        write(source, name, range(2), producer)
+        write(broker, topic, range(2), producer)
         end()
-    with monkeypatch.context() as patch:
-        # As the first release has copied and promoted: the copy ends at 2, and its checkpoint at 6.
-        patch.setattr(same_offsets, "extend_to", lambda *_: asyncio.sleep(0))
-        patch.setattr("corral.move.worker.write_starts", lambda *_: asyncio.sleep(0))
-        move(brokers, name, "run", "--once", "--keep-offsets")
-    change_settings(endpoint(target), name, {"corral.copied.by": None})
-    wait_until(lambda: not settings_of(target, name).get("corral.copied.by"))
+    wait_until(lambda: read_ends(endpoint(broker), read_topics(endpoint(broker), [topic]).values())[topic, 0][1] == 6)
+
+
+@pytest.mark.parametrize(("count", "between"), [(6, "keeping"), (4, "late")])
+def test_own_records_at_the_offsets_of_hidden_ones_come_back(brokers, monkeypatch, count, between):
+    source, target = brokers
+    name = f"overlapping{count}"
+    source.create_topic(name)
+    write_with_hidden_end(source, name)
+    promote_as_the_first_release(brokers, monkeypatch, name, [name])
     write(target, name, [f"own{number}" for number in range(count)])
+    if between == "keeping":
+        move(brokers, name, "run", "--once", "--keep-offsets")
+    else:
+        # Its copy gets the same offset by chance.
+        write(source, name, ["late"])
+        move(brokers, name, "run", "--once")
+    total = count + 2 + (between == "late")
     assert f"{count} records copied" in move((target, source), name, "run", "--once")
-    assert "0 records copied" in move((target, source), name, "run", "--once")
-    assert f"the same, {count + 2} and {count + 2} records" in move((target, source), name, "verify")
+    assert f"the same, {total} and {total} records" in move((target, source), name, "verify")
+    if between == "late":
+        return
     # Without the originals, a move back takes the copies, too.
     delete_topic(source, name)
     back = "move", "run", "--once", "--from", target.address, "--to", source.address, "--topic", name
-    for copied in (count + 2, 0):
+    for copied in (total, 0):
         assert f"{copied} records copied" in command(*back, "--name", f"{name}-second")
+
+
+def test_own_records_come_back_although_the_old_topic_has_deleted_its_offsets(brokers, monkeypatch, caplog):
+    source, target = brokers
+    topics = idle, later, unknown, replaced = [f"bygone-{each}" for each in ("idle", "later", "unknown", "replaced")]
+    for topic in topics:
+        source.create_topic(topic)
+    for topic in (idle, unknown, replaced):
+        write(source, topic, range(3))
+    delete_records(source, (idle, 0), 3)
+    write_with_hidden_end(source, later)
+    promote_as_the_first_release(brokers, monkeypatch, "bygone", topics)
+    delete_records(source, (unknown, 0), 3)
+    delete_topic(target, replaced)
+    target.create_topic(replaced, retention_ms=-1)
+    for topic in (idle, replaced):
+        write(target, topic, "abcd")
+    output = move((target, source), "bygone", "run", "--once") + caplog.text
+    assert "8 records copied" in output
+    assert f"{unknown}-0: {source.address} has deleted the originals" in output
+    # The first run has found where own records begin.
+    delete_records(source, (later, 0), 6)
+    write(target, later, "abcde")
+    assert "5 records copied" in move((target, source), "bygone", "run", "--once")
 
 
 def test_kept_copies_after_a_loss_of_an_earlier_release_do_not_return(brokers):

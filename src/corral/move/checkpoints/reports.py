@@ -6,7 +6,7 @@ import time
 from typing import TYPE_CHECKING, Any
 
 from corral.move.checkpoints.topic import write_state
-from corral.move.state import ACCEPTED, COMPACTED, ENDED, PATTERN, STARTS, WORKER
+from corral.move.state import ACCEPTED, COMPACTED, ENDED, PATTERN, PROMOTED, STARTS, WORKER
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Mapping
@@ -45,6 +45,11 @@ async def write_starts(target: MoveClient, move: str, starts: Mapping[TopicParti
 async def write_ended(target: MoveClient, move: str, topics: Iterable[str], *, is_ended: bool = True) -> None:
     """Store whether a move is over for these topics, so that it loses nothing more of them."""
     await write_state(target, {(ENDED, move, topic): is_ended for topic in topics})
+
+
+async def write_promoted(target: MoveClient, move: str, topics: Iterable[str]) -> None:
+    """Store that the target's own records of these topics get offsets behind all that the checkpoints cover."""
+    await write_state(target, {(PROMOTED, move, topic): True for topic in topics})
 
 
 async def write_losses(target: MoveClient, move: str, losses: Iterable[Loss]) -> None:

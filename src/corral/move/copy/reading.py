@@ -104,6 +104,18 @@ async def find_uncopied(
     return None
 
 
+async def is_hidden(source: ClientProperties, partition: TopicPartition, offsets: range) -> bool:
+    """Whether each of these stable offsets still has a marker or an aborted record. Raises ClientError, MoveError."""
+    position = offsets.start
+    async with reading(source, {partition: position}, ReadOptions({partition: offsets.stop})) as reader:
+        while position < offsets.stop:
+            for chunk in await reader.next(PAUSE_S):
+                if chunk.batches or chunk.has_gaps or chunk.deleted or chunk.end < offsets.stop:
+                    return False
+                position = chunk.position
+    return True
+
+
 class Reader:
     """Reads partitions, with one request at a time to each broker that leads some of them."""
 

@@ -19,9 +19,10 @@ from corral.move.group_offsets import commit, describe_unseen_groups, read_group
 from corral.move.groups import NotCopiedError, resume
 from corral.move.inventory import read_cluster, read_ends, read_topics
 from corral.move.losses import find_deleted, positions_of
-from corral.move.opposite import read_opposite
+from corral.move.opposite import find_covered, read_opposite
 from corral.move.state import describe_losses, suspended_rules
 from corral.move.streams import read_internal_topics
+from corral.move.topic_settings import COPIED_BY
 
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping, Sequence
@@ -102,7 +103,8 @@ class Cutover:
         if not self._is_back:
             self._check_losses(self._name, moving, left_ends, forth, {})
         back = read_opposite(self._source, self._target)
-        ends = read_ends(self.entering, read_topics(self.entering, read).values(), committed=False)
+        entered = read_topics(self.entering, read)
+        ends = read_ends(self.entering, entered.values(), committed=False)
         if self._is_back:
             forth, back = back, forth
             if not force:
@@ -125,7 +127,26 @@ class Cutover:
                 left.get(partition)
                 or self._step(name, partition, offset, ends[partition], *maps, is_created=partition in created)
             )
-        return group, steps
+        writable = {name for name, topic in entered.items() if not topic.all_settings.get(COPIED_BY)}
+        return group, self._before_own(steps, forth, back, writable)
+
+    def _before_own(
+        self,
+        steps: Sequence[Step],
+        forth: Mapping[TopicPartition, OffsetMap],
+        back: Mapping[TopicPartition, OffsetMap],
+        topics: Container[str],
+    ) -> list[Step]:
+        """The steps, but none past own records of these topics that have the offsets of the original's last markers."""
+        passed = {}
+        for step in steps:
+            spans = forth.get(step.partition, OffsetMap()).kept_spans()
+            if spans and step.partition.topic in topics and not step.has_left:
+                # The group has read those that were copied back, or its step ends before them.
+                copied_back = back.get(step.partition, OffsetMap()).copied_until
+                passed[step.partition] = range(copied_back, min(step.after, spans[-1].stop))
+        own = find_covered(self.leaving, self.entering, passed)
+        return [step._replace(after=own.get(step.partition, step.after)) for step in steps]
 
     def _read_created(self, forth: Mapping[TopicPartition, OffsetMap]) -> Container[TopicPartition]:
         """The partitions that the move has created in the entered cluster, and that others could write to first."""

@@ -106,3 +106,25 @@ def read_opposite(source: ClientProperties, target: ClientProperties) -> dict[To
             return await _fetch_opposite(here, there)
 
     return with_client(source, read)
+
+
+def find_covered(
+    source: ClientProperties, target: ClientProperties, offsets: Mapping[TopicPartition, range]
+) -> dict[TopicPartition, int]:
+    """Where the target's own records begin among these offsets, which the checkpoints of a move take for copies.
+
+    There are such records only if the first release has promoted the topic. Raises ClientError, MoveError.
+    """
+
+    async def find(here: MoveClient) -> dict[TopicPartition, int]:
+        async with MoveClient(source) as there:
+            loop_prevention = LoopPrevention(here, there, (await there.metadata()).cluster_id)
+            ends = await fetch_copied_ends(here, there, {topic for topic, _ in offsets}, {})
+            found = {}
+            for each in ends.keys() & offsets.keys():
+                rest = range(max(ends[each], offsets[each].start), offsets[each].stop)
+                if (own := await find_uncopied(target, loop_prevention, each, rest)) is not None:
+                    found[each] = own
+            return found
+
+    return with_client(target, find) if offsets else {}

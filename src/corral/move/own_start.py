@@ -61,7 +61,7 @@ async def find_own_start(
     if original is None:
         log.warning(
             "%s: %s has deleted the originals, so all records before offset %d count as copies. If an earlier release"
-            " has promoted the topic and it had transactions, the last of them may be new, and are not copied back",
+            " has promoted the topic and it had transactions, the last of them may be new records that are passed over",
             *(partition, target.address, start),
         )
     elif await _read(source, partition, start - 1) not in (None, original):

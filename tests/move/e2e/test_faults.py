@@ -812,6 +812,8 @@ def test_own_records_at_the_offsets_of_hidden_ones_come_back(brokers, monkeypatc
     write_with_hidden_end(source, name)
     promote_as_the_first_release(brokers, monkeypatch, name, [name])
     write(target, name, [f"own{number}" for number in range(count)])
+    create_group(source, "classic", name, (name, 0), 6)
+    assert "from 6 to 2" in move(brokers, name, "cutover", name, "--dry-run")
     if between == "keeping":
         move(brokers, name, "run", "--once", "--keep-offsets")
     else:

@@ -100,6 +100,12 @@ def test_types_are_copied_compared_and_repaired(pair):
     names = [f"c{index}" for index in range(len(columns))]
     chance = random.Random(1)
     documents = [(name, ["$"]) for name in names] + [draw(chance, names) for _ in range(150)]
+    # As unsigned, these take less room than their text does, and so can make up for the room of a DECIMAL.
+    documents += [
+        (f"JSON_ARRAY({names[list(columns).index('DECIMAL(9)')]}{f', CAST({number} AS UNSIGNED)' * count})", ["$[0]"])
+        for number in (40_000, 3_000_000_000)
+        for count in (1, 2, 3)
+    ]
     paths = [found for _, found in documents]
 
     def inserts(table):

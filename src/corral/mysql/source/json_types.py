@@ -45,6 +45,8 @@ _MAX_PATHS: Final = 5000
 """In a table without a key. The server looks for each of them in each row."""
 _MAX_COMPARED: Final = 1000
 """Members whose types tell equal rows apart. More could make a statement too large."""
+_DOUBTFUL_NUMBER: Final = "[0-9][.][0-9]|[^0-9]([3-6][0-9]{4}|[2-4][0-9]{9})[^0-9]"
+"""Has a fraction, or may be between 2**15 and 2**16, or between 2**31 and 2**32."""
 _LONGEST_FOR_REGEXP: Final = 10_000
 """Bytes. On long text with many digits, MySQL 8 ends a REGEXP with an error (``regexp_time_limit``)."""
 
@@ -68,15 +70,15 @@ def _listed(column: str) -> str:
 def _if_needed(column: str) -> str:
     """As :func:`_listed`, which costs ten times the rest, but not for values that are equal to their text.
 
-    A DECIMAL is equal to its text, but has a fraction, or takes more room than the integer.
+    A DECIMAL is equal to its text, but has a fraction, or takes more room than the integer. Only an unsigned integer
+    that is too large for a signed one of its size can make up for that room.
     """
     name = quoted(column)
     text = f"CAST({name} AS CHAR CHARACTER SET utf8mb4)"
     parsed = f"CAST({text} AS JSON)"
     is_long = f"JSON_STORAGE_SIZE({name}) > {_LONGEST_FOR_REGEXP}"
-    fraction = f"IF({is_long}, LOCATE('.', {text}), {text} REGEXP '[0-9][.][0-9]')"
     return (
-        f"IF({fraction} OR {name} <> {parsed}"
+        f"IF(IF({is_long}, TRUE, {text} REGEXP '{_DOUBTFUL_NUMBER}') OR {name} <> {parsed}"
         f" OR JSON_STORAGE_SIZE({name}) <> JSON_STORAGE_SIZE({parsed}), {_listed(column)}, NULL)"
     )
 
@@ -87,7 +89,7 @@ class JsonTypes:
     def __init__(
         self, source: Source, schema: TableSchema, *, is_quick: bool = False, hidden: Collection[str] = ()
     ) -> None:
-        """``is_quick`` can miss a DECIMAL without a fraction, if unsigned integers beside it save as much room."""
+        """``is_quick`` lists types only for documents that may differ from their text. `verify` does without it."""
         self._source = source
         self._schema = schema
         self.columns = [name for name in _documents(schema) if name not in hidden]

@@ -7,7 +7,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 python=.venv/bin/python
 build=$(mktemp -d)
 trap 'rm -rf "$build"' EXIT
-"$python" -c 'import shutil, sys; shutil.copytree(*sys.argv[1:], ignore=shutil.ignore_patterns("*.so", "__pycache__"))' \
+# With its bytecode: compiling Python is several times slower under the sanitizers. *.pyc.* is still being written.
+"$python" -c 'import shutil, sys; shutil.copytree(*sys.argv[1:], ignore=shutil.ignore_patterns("*.so", "*.pyc.*"))' \
     src/corral "$build/corral"
 
 # <sys/ioctl.h> has macros that glibc 2.40 and later define through <sys/epoll.h>, too: no name may collide with them.

@@ -34,6 +34,7 @@ def steps(page: str) -> list[tuple[str, list[str]]]:
     return found
 
 
+@pytest.mark.soak  # CI runs the same commands in test_cluster_processes.py.
 def test_the_commands_of_the_page(tmp_path: Path) -> None:
     environment = {
         **os.environ,

@@ -1,6 +1,6 @@
-"""The seeds of drawn scenarios that the tests run: 25 in CI, 1,000 in ``make soak``."""
+"""The seeds of drawn scenarios that the tests run: 10 in CI, 1,000 in ``make soak``."""
 
 import os
 
-_PER_TEST = 25
-BATCHES = [range(first, first + _PER_TEST) for first in range(0, int(os.getenv("SIMULATION_SEEDS", "25")), _PER_TEST)]
+_PER_TEST = 10
+BATCHES = [range(first, first + _PER_TEST) for first in range(0, int(os.getenv("SIMULATION_SEEDS", "10")), _PER_TEST)]

@@ -91,6 +91,7 @@ exec sh -c "$1"
 """
 
 
+@pytest.mark.soak  # CI does the same through a real ssh in test_ensemble_ssh.py.
 def test_hosts_of_a_file(directory: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     program = tmp_path / "bin" / "ssh"
     program.parent.mkdir()

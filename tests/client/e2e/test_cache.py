@@ -331,6 +331,7 @@ def test_iterators_end_with_the_client(shared: Server) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.soak
 def test_seventy_thousand_children(shared: Server) -> None:
     """CURATOR-690: other caches fail past 64 thousand."""
 

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.timeout(300)
 
 
+@pytest.mark.soak  # CI runs the commands against one of Apache's brokers in test_commands_kafka4.py.
 def test_replicas_are_moved_and_missed(tmp_path: Path) -> None:
     with (
         Server(in_process=False) as zookeeper,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING
 
+import pytest
 from click.testing import CliRunner, Result
 
 from corral.cli.main import corral
@@ -19,6 +20,7 @@ def run(*arguments: str | int | Path) -> Result:
     return CliRunner().invoke(corral, ["cluster", *map(str, arguments)])
 
 
+@pytest.mark.soak  # CI has ssh in the next test, and the order of a restart in test_cluster_processes.py.
 def test_hosts_of_a_file(tmp_path: Path) -> None:
     directory = tmp_path / "it's a cluster"
     hosts = tmp_path / "hosts"

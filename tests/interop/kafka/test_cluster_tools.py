@@ -94,6 +94,7 @@ def tools(cluster: KafkaCluster) -> Iterator[Tools]:
         yield tools
 
 
+@pytest.mark.soak  # CI kills brokers under Java's clients in test_coordinators.py.
 def test_system_test_programs_lose_nothing(cluster: KafkaCluster, tmp_path: Path) -> None:
     """A broker is killed and comes back while each of the programs runs: the one that it needs most."""
     cluster.create("input", PARTITIONS)

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.timeout(300)
 
 
+@pytest.mark.soak  # CI has these screens with Kafka 4, and finds our brokers through ZooKeeper.
 def test_every_screen_with_zookeeper(tmp_path: Path) -> None:
     with (
         Server(in_process=False) as zookeeper,

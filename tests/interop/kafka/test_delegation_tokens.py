@@ -9,6 +9,8 @@ import subprocess
 from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING, Any, Final
 
+import pytest
+
 from corral.kafka.protocol.messages.cluster import MetadataRequest
 from corral.kafka.protocol.messages.security import (
     CreateDelegationTokenRequest,
@@ -143,6 +145,7 @@ def run(test: Callable[..., Coroutine[Any, Any, Any]], *arguments: object, **nam
     return asyncio.run(main())
 
 
+@pytest.mark.soak  # CI takes over a token of Apache's in test_takeover.py, and has ours in test_admin_commands.py.
 def test_tokens(tmp_path: Path) -> None:
     with Server() as zookeeper:
         broker = KafkaBroker(APACHE, zookeeper.address, tmp_path, **SETTINGS)

@@ -114,6 +114,7 @@ def in_step(client: KazooClient) -> list[list[int]]:
     return [sorted(state["isr"]) for state in states]
 
 
+@pytest.mark.soak  # In CI, Apache's brokers use a single server of ours, and Curator sees leaders die.
 def test_brokers_go_on_while_leaders_die(ensemble: Ensemble, client: KazooClient, tmp_path: Path) -> None:
     """The ensemble's leader dies, then the controller: what was acknowledged is there, and whoever left is gone."""
     with ExitStack() as until_end:

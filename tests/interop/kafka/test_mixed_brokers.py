@@ -17,13 +17,25 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 PARTITIONS = 6
+CLEAN_STOPS = ((1, APACHE, signal.SIGTERM), (0, CORRAL, signal.SIGTERM))
+"""The second step ends the first controller. After a crash, the load would run until the broker's session expires."""
+EVERY_BROKER = (
+    (1, APACHE, signal.SIGTERM),
+    (2, APACHE, signal.SIGKILL),
+    (0, CORRAL, signal.SIGTERM),
+    (1, CORRAL, signal.SIGKILL),
+    (2, CORRAL, signal.SIGTERM),
+)
 
 pytestmark = pytest.mark.timeout(1200)
 
 
 @pytest.mark.repeat_once("librdkafka sometimes waits for ever for a group coordinator that has gone")
-def test_cluster_moves_from_one_kind_to_the_other_and_back(tmp_path: Path) -> None:
-    """Each broker is replaced by the other kind, after a clean stop or a crash. Clients notice nothing."""
+@pytest.mark.parametrize(
+    "steps", [pytest.param(CLEAN_STOPS, id="clean"), pytest.param(EVERY_BROKER, id="all", marks=pytest.mark.soak)]
+)
+def test_cluster_moves_from_one_kind_to_the_other_and_back(tmp_path: Path, steps) -> None:
+    """Brokers are replaced by the other kind, after a clean stop or a crash. Clients notice nothing."""
     with (
         Server(in_process=False) as zookeeper,
         KafkaCluster(zookeeper.address, tmp_path, [APACHE, CORRAL, CORRAL]) as cluster,
@@ -36,13 +48,7 @@ def test_cluster_moves_from_one_kind_to_the_other_and_back(tmp_path: Path) -> No
             Copying(addresses, "records", "copies", "a") as first,
             Copying(addresses, "records", "copies", "b") as second,
         ):
-            for number, command, ending in (
-                (1, APACHE, signal.SIGTERM),
-                (2, APACHE, signal.SIGKILL),
-                (0, CORRAL, signal.SIGTERM),
-                (1, CORRAL, signal.SIGKILL),
-                (2, CORRAL, signal.SIGTERM),
-            ):
+            for number, command, ending in steps:
                 writing.wait_for_more()
                 cluster.replace(number, command, ending)
             writing.wait_for_more()

@@ -84,7 +84,8 @@ async def empty_groups(broker: KafkaBroker) -> list[str]:
         return [each.group_id for each in (await client.ask(ListGroupsRequest(states_filter=["Empty"]), 5)).groups]
 
 
-@pytest.mark.parametrize("protocol", ["classic", "streams"])
+# CI has the streams protocol in test_takeover.py.
+@pytest.mark.parametrize("protocol", ["classic", pytest.param("streams", marks=pytest.mark.soak)])
 def test_an_application_with_an_instance_that_is_killed(broker: KafkaBroker, tmp_path: Path, protocol: str) -> None:
     """Each word is counted once, also if another instance takes over. Then the application can be reset."""
     program = java(NEWEST_JARS, classes_of("KafkaWords", NEWEST_JARS))

@@ -120,6 +120,7 @@ def outputs(program: list[str], broker: KafkaBroker, directory: Path) -> list[st
     return ["\n".join(sorted(part.splitlines())) for part in text.split("$ ")[1:]]
 
 
+@pytest.mark.soak  # CI runs these tools in test_cluster_tools.py, and compares Kafka 4's in test_tools_kafka4.py.
 def test_tools(zookeeper: Server, program: list[str], tmp_path: Path) -> None:
     """The same commands, valid and invalid, one after the other at both brokers."""
     found = {}

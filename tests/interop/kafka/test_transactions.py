@@ -34,12 +34,13 @@ def zookeeper() -> Iterator[Server]:
     ("first", "then", "jars"),
     [
         pytest.param(APACHE, APACHE, KAFKA_JARS, id="apache"),
-        # In CI, the last two have this client at Corral before and after a restart. test_coordinators.py has the kill.
+        # In CI, apache-then-corral has this client at Corral after a restart. test_coordinators.py has the kill.
         pytest.param(CORRAL, CORRAL, KAFKA_JARS, id="corral", marks=pytest.mark.soak),
         # CI runs this client in test_coordinators.py.
         pytest.param(CORRAL, CORRAL, NEWEST_JARS, id="corral-newest-client", marks=pytest.mark.soak),
         pytest.param(APACHE, CORRAL, KAFKA_JARS, id="apache-then-corral"),
-        pytest.param(CORRAL, APACHE, KAFKA_JARS, id="corral-then-apache"),
+        # In CI, Apache's broker takes over our logs in test_logs.py.
+        pytest.param(CORRAL, APACHE, KAFKA_JARS, id="corral-then-apache", marks=pytest.mark.soak),
     ],
 )
 def test_transactions(zookeeper: Server, tmp_path: Path, first: Sequence[str], then: Sequence[str], jars: Path) -> None:

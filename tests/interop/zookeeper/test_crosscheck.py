@@ -32,9 +32,12 @@ def expect_no_differences(check: Crosscheck, directory: Path) -> None:
     pytest.fail(f"{len(differences)} differences; the first, minimised:\n{reproduction}\n\n{shown}", pytrace=False)
 
 
-@pytest.mark.parametrize("profile", sorted(PROFILES))
+@pytest.mark.parametrize(
+    "profile", [pytest.param(name, marks=pytest.mark.soak if name == "full" else ()) for name in sorted(PROFILES)]
+)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_requests(seed: int, profile: str, tmp_path: Path) -> None:
+    """The profile ``edge`` has the settings of ``full``, too."""
     places = launched("apache", profile), launched("corral", profile)
     expect_no_differences(Crosscheck.seeded(seed, REQUESTS, profile, *places), tmp_path)
 

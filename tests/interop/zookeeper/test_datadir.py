@@ -33,6 +33,10 @@ if TYPE_CHECKING:
     from kazoo.client import KazooClient
 
 ROUNDS: Final = 3
+IN_TURNS: Final = pytest.mark.parametrize(
+    "kinds", [pytest.param("apache-corral", marks=pytest.mark.soak), "corral-apache"], indirect=True
+)
+"""For a test of several rounds. It hands over in both directions, whichever kind begins."""
 
 SNAPSHOT_SETTINGS: Final[dict[str, dict[str, str | int]]] = {
     "log-only": {"snapCount": 1_000_000},
@@ -89,7 +93,11 @@ def leave(server: Server, *clients: KazooClient, how: str = "kill") -> None:
 
 @pytest.mark.parametrize(
     ("first", "setting"),
-    [("corral", setting) for setting in SNAPSHOT_SETTINGS] + [("apache", "snapshots")],
+    [
+        *(("corral", setting) for setting in SNAPSHOT_SETTINGS if setting != "snapshots"),
+        ("apache", "snapshots"),
+        pytest.param("corral", "snapshots", marks=pytest.mark.soak),
+    ],
 )
 def test_tree_and_session_survive_every_hand_over(tmp_path: Path, first: str, setting: str) -> None:
     """The first kind hands over by a clean stop, the other one by a crash. So each reads the files of the other."""
@@ -212,6 +220,7 @@ def test_containers_and_ttl_znodes_stay_what_they_are(relay: Relay, kinds: list[
         client.stop()
 
 
+@IN_TURNS
 def test_separate_log_directory(tmp_path: Path, kinds: list[str]) -> None:
     relay = Relay(tmp_path, {"snapCount": 30, "dataLogDir": str(tmp_path / "logs")})
     expected = None
@@ -269,6 +278,7 @@ def test_a_snapshot_written_amid_changes_matches_its_digest(tmp_path: Path, kind
             assert {client.get(path.decode())[1].mzxid for path in paths} == set(range(21, 31))
 
 
+@IN_TURNS
 def test_sequence_numbers_go_on(relay: Relay, kinds: list[str]) -> None:
     for number, kind in enumerate(islice(cycle(kinds), ROUNDS)):
         with relay.servers[kind]:
@@ -279,10 +289,10 @@ def test_sequence_numbers_go_on(relay: Relay, kinds: list[str]) -> None:
             client.stop()
 
 
-@pytest.fixture
-def stopped(server_type: type[Server], tmp_path: Path) -> Server:
+@pytest.fixture(params=[pytest.param("apache", marks=pytest.mark.control), "corral"])
+def stopped(request: pytest.FixtureRequest, tmp_path: Path) -> Server:
     """A server of either kind that was filled, restarted (which writes a snapshot), changed and stopped."""
-    server = server_type(tmp_path / "data", {**SUPER_DIGEST, "extendedTypesEnabled": "true"})
+    server = SERVERS[request.param](tmp_path / "data", {**SUPER_DIGEST, "extendedTypesEnabled": "true"})
     credentials = [SUPER_USER, ("digest", "ann:secret")]
     with ClientFactory(server.address) as clients:
         with server:

@@ -21,7 +21,7 @@ def version_of(changed: corral.Znode) -> int:
     return parse_ensemble(changed.data.decode()).version
 
 
-@pytest.mark.parametrize(("first", "then"), [("C", "A"), ("A", "C")])
+@pytest.mark.parametrize(("first", "then"), [pytest.param("C", "A", marks=pytest.mark.soak), ("A", "C")])
 def test_each_kind_goes_on_from_the_files_of_the_other(tmp_path: Path, first: str, then: str) -> None:
     async def main() -> None:
         async with both_kinds(tmp_path, first * 3) as them:

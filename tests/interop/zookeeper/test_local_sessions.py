@@ -52,7 +52,7 @@ def goes_on(port: int, session: Session) -> bool:
     return False
 
 
-@pytest.mark.parametrize("kind", ["A", "C"])
+@pytest.mark.parametrize("kind", [pytest.param("A", marks=pytest.mark.soak), "C"])
 def test_they_own_nothing(tmp_path: Path, kind: str) -> None:
     other = OBSERVERS[kind]
 

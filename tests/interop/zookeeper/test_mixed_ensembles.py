@@ -29,8 +29,7 @@ async def write(zk: Client, random: Random, acknowledged: set[str], number: int)
     [
         ("AAC", "AC"),
         ("CCA", "AC"),
-        ("8C8", "8"),
-        *(pytest.param(*each, marks=pytest.mark.soak) for each in (("CAA", "A"), ("ACC", "C"))),
+        *(pytest.param(*each, marks=pytest.mark.soak) for each in (("8C8", "8"), ("CAA", "A"), ("ACC", "C"))),
     ],
 )
 def test_each_leads_in_turn_and_nothing_is_lost(tmp_path: Path, layout: str, leading: str) -> None:

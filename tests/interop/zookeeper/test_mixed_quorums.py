@@ -12,7 +12,7 @@ import corral
 from tests.support.interop.mixed_ensemble import mixed, trees
 
 
-@pytest.mark.parametrize("layout", ["CCA", "AAC"])
+@pytest.mark.parametrize("layout", ["CCA", pytest.param("AAC", marks=pytest.mark.soak)])
 def test_one_that_weighs_more_than_the_others_serves_alone(tmp_path: Path, layout: str) -> None:
     async def main() -> None:
         async with mixed(tmp_path, layout) as them:

@@ -328,6 +328,7 @@ def test_crashes_and_pauses(tmp_path: Path, size: int) -> None:
         run(them, faults)
 
 
+@pytest.mark.soak  # CI cuts links in simulations, and in the tests of corral.testing.Ensemble.
 @pytest.mark.parametrize("size", SIZES)
 def test_cut_links(tmp_path: Path, size: int) -> None:
     faults = [unplug_leader, leader_does_not_hear, split, split_without_majority]
@@ -339,13 +340,15 @@ def test_cut_links(tmp_path: Path, size: int) -> None:
         run(them, faults)
 
 
+@pytest.mark.soak  # CI fills the disk of one server in test_life.py, and those of members in simulations.
 def test_full_disks(tmp_path: Path) -> None:
     skip_without_small_disks(tmp_path)
     with RealEnsemble(tmp_path, Loopback(3), disk_mb=64 + int(SECONDS)) as them:
         run(them, [full_disk_of_a_follower, full_disk_of_the_leader, full_disks])
 
 
-@pytest.mark.parametrize("theirs", [ApacheServer, pytest.param(Apache38Server, marks=pytest.mark.soak)])
+@pytest.mark.soak  # CI replaces the members of an ensemble by the other kind in test_dynamic_files.py.
+@pytest.mark.parametrize("theirs", [ApacheServer, Apache38Server])
 def test_ensemble_moves_from_apache_to_corral_and_back_under_load(tmp_path: Path, theirs: type[Server]) -> None:
     """One member after the other, the leader last; no session ends."""
     with (

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
+import pytest
+
 import corral
 from tests.support.certificates import write_pem, write_trust
 from tests.support.interop.mixed_ensemble import Mixed
@@ -35,6 +37,7 @@ class Secured(Mixed, ConfiguredMembers):
     """Members whose settings change from start to start."""
 
 
+@pytest.mark.soak  # CI has TLS and logins between our own members in test_security.py.
 def test_a_running_ensemble_is_secured_and_opened_again(tmp_path: Path) -> None:
     (tmp_path / "jaas.conf").write_text(LOGINS.format("m-secret"))
     always = {

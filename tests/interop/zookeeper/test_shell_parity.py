@@ -536,6 +536,9 @@ def test_a_closed_shell_says_the_same(tmp_path: Path) -> None:
     assert corral[1] == apache[1]
 
 
+@pytest.mark.parametrize(
+    "server_type", [pytest.param("apache", marks=pytest.mark.soak), "corral"], indirect=True, scope="module"
+)
 @pytest.mark.parametrize("words", UNQUOTED, ids=" ".join)
 def test_single_command(server: Server, words: tuple[str, ...]) -> None:
     apache = run("apache", server, words)

@@ -35,7 +35,7 @@ def our_tool(group: object, *arguments: str) -> str:
     return result.stdout
 
 
-@pytest.fixture(scope="module", params=sorted(SERVERS))
+@pytest.fixture(scope="module", params=["apache", pytest.param("corral", marks=pytest.mark.soak)])
 def directory(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The version-2 directory of a server that was filled, restarted and killed."""
     data_dir = tmp_path_factory.mktemp(request.param) / "data"

@@ -25,6 +25,7 @@ PAGE = PAGE.partition("## On three machines")[0]
 COMMAND = re.compile(r"^\$ (.*)\n((?:[^$`].*\n)*)", re.MULTILINE)
 
 
+@pytest.mark.soak  # CI starts a secured node in test_cluster_ssh.py, and follows the guide in test_docs_securing.py.
 def test_the_page_leads_to_a_secured_cluster(tmp_path):
     environment = {**os.environ, "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
 

@@ -12,7 +12,7 @@ import pytest
 import corral
 from corral.recipes.balancing import Balancer, NobodyThereError, Policy
 from corral.recipes.membership import Member, Members, Registration
-from tests.support.zookeeper.forced_faults import Fault, FaultyClient, at_every_request
+from tests.support.zookeeper.forced_faults import FAULTS, Fault, FaultyClient, at_every_request
 
 if TYPE_CHECKING:
     from corral import Client
@@ -184,7 +184,7 @@ def test_a_counter_of_somebody_elses_making_begins_anew(zookeeper_shared: Addres
 
 @pytest.mark.slow
 @pytest.mark.parametrize("policy", [Policy.LEAST_VISITED, Policy.LEAST_USED, Policy.ROUND_ROBIN])
-@pytest.mark.parametrize("fault", Fault)
+@pytest.mark.parametrize("fault", FAULTS)
 def test_picks_are_counted_and_uses_end_under_any_fault(
     zookeeper_shared: Address, fault: Fault, policy: Policy
 ) -> None:

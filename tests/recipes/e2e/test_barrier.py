@@ -11,7 +11,7 @@ from kazoo.client import KazooClient
 
 from corral.client import SessionExpired, connect
 from corral.recipes import Barrier, DoubleBarrier
-from tests.support.zookeeper.forced_faults import Fault, at_every_request
+from tests.support.zookeeper.forced_faults import FAULTS, Fault, at_every_request
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -181,7 +181,7 @@ def test_kazoo_meets_at_the_same_barriers(zookeeper_shared: Address) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", Fault)
+@pytest.mark.parametrize("fault", FAULTS)
 def test_a_barrier_under_every_fault(fault: Fault, zookeeper_shared: Address) -> None:
     async def scenario(zk: FaultyClient) -> None:
         barrier = Barrier(zk, "/barrier")
@@ -205,7 +205,7 @@ def test_a_barrier_under_every_fault(fault: Fault, zookeeper_shared: Address) ->
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", Fault)
+@pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize("faulty_goes_first", [True, False])
 def test_a_double_barrier_under_every_fault(fault: Fault, faulty_goes_first: bool, zookeeper_shared: Address) -> None:
     """Two members, of whom one meets the fault. Whatever happens, the other one is not stuck for ever."""

@@ -10,7 +10,7 @@ import pytest
 
 import corral
 from corral.recipes.workers.dispatch import Answer, AnswerState, Command, CommandReceiver, Console
-from tests.support.zookeeper.forced_faults import Fault, FaultyClient, at_every_request
+from tests.support.zookeeper.forced_faults import FAULTS, Fault, FaultyClient, at_every_request
 
 if TYPE_CHECKING:
     from corral import Client
@@ -218,7 +218,7 @@ def test_bad_arguments_and_bad_commands(zookeeper_shared: Address) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", Fault)
+@pytest.mark.parametrize("fault", FAULTS)
 def test_a_worker_obeys_each_command_once_under_any_fault(zookeeper_shared: Address, fault: Fault) -> None:
     worker = Obedient("one")
 
@@ -242,7 +242,7 @@ def test_a_worker_obeys_each_command_once_under_any_fault(zookeeper_shared: Addr
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", Fault)
+@pytest.mark.parametrize("fault", FAULTS)
 def test_a_console_sends_each_command_once_under_any_fault(zookeeper_shared: Address, fault: Fault) -> None:
     worker = Obedient("one")
 

@@ -12,7 +12,7 @@ from corral.client import NULL, BadArgumentsError, ConnectionLoss, connect
 from corral.client.errors import NodeExistsError, NoNodeError, RequestTooLargeError
 from corral.recipes import Names, UniqueIds
 from corral.zookeeper.server.pipeline import WritePipeline
-from tests.support.zookeeper.forced_faults import Fault, at_every_request
+from tests.support.zookeeper.forced_faults import FAULTS, Fault, at_every_request
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -235,7 +235,7 @@ def _set_sequence(server: Server, path: bytes, number: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", Fault)
+@pytest.mark.parametrize("fault", FAULTS)
 def test_names_under_every_fault(fault: Fault, zookeeper_shared: Address) -> None:
     possible: list[list[str]] = []
 
@@ -271,7 +271,7 @@ def test_names_under_every_fault(fault: Fault, zookeeper_shared: Address) -> Non
 
 @pytest.mark.slow
 @pytest.mark.parametrize("block", [1, 3])
-@pytest.mark.parametrize("fault", Fault)
+@pytest.mark.parametrize("fault", FAULTS)
 def test_ids_are_unique_under_every_fault(fault: Fault, block: int, zookeeper_shared: Address) -> None:
     ids: list[str] = []
 

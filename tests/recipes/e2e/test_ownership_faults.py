@@ -10,7 +10,7 @@ import pytest
 from corral.client import Client, ConnectionLoss, SessionExpired, connect
 from corral.client.errors import TransactionError
 from corral.recipes import CURATOR, Election, LeaderLatch, Lock, OwnershipLostError, ReadWriteLock, Semaphore
-from tests.support.zookeeper.forced_faults import Fault, FaultyClient, at_every_request
+from tests.support.zookeeper.forced_faults import FAULTS, Fault, FaultyClient, at_every_request
 from tests.support.zookeeper.owners import check_ledger, open_ledger, own, records, until_children
 
 if TYPE_CHECKING:
@@ -120,7 +120,7 @@ async def force(address: Address, use: Callable[[Client], Awaitable[None]], faul
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", Fault, ids=lambda fault: fault.name.lower())
+@pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.name.lower())
 @pytest.mark.parametrize("use", USES, ids=lambda use: use.__name__)
 def test_faults_leave_nothing_behind(
     zookeeper_shared: Address, use: Callable[[Client], Awaitable[None]], fault: Fault

@@ -12,7 +12,7 @@ from kazoo.client import KazooClient
 from corral.client import ConnectionLoss, connect
 from corral.client.errors import RequestTooLargeError
 from corral.recipes import DelayQueue, LockingQueue, OwnershipLostError, PriorityQueue, Queue
-from tests.support.zookeeper.forced_faults import Fault, at_every_request
+from tests.support.zookeeper.forced_faults import FAULTS, Fault, at_every_request
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -367,7 +367,7 @@ class Ledger:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", Fault)
+@pytest.mark.parametrize("fault", FAULTS)
 def test_put_is_done_once_under_every_fault(fault: Fault, zookeeper_shared: Address) -> None:
     """While somebody else takes what is put at once, so that looking for it would not tell."""
     ledger = Ledger()
@@ -404,7 +404,7 @@ def test_put_is_done_once_under_every_fault(fault: Fault, zookeeper_shared: Addr
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", Fault)
+@pytest.mark.parametrize("fault", FAULTS)
 def test_take_neither_loses_nor_doubles_under_every_fault(fault: Fault, zookeeper_shared: Address) -> None:
     """First of a queue that has items, then one that has to be waited for, then two at once."""
     ledger = Ledger()
@@ -450,7 +450,7 @@ def test_take_neither_loses_nor_doubles_under_every_fault(fault: Fault, zookeepe
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", Fault)
+@pytest.mark.parametrize("fault", FAULTS)
 def test_a_claimed_item_is_processed_at_least_once_under_every_fault(fault: Fault, zookeeper_shared: Address) -> None:
     acknowledged: list[bytes] = []
 

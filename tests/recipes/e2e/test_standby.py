@@ -13,7 +13,7 @@ import corral
 from corral.recipes.ownership import OwnershipLostError
 from corral.recipes.workers.cold_standby import ColdStandby
 from corral.recipes.workers.standby import HotStandby, Instance, InstanceState, instances, register_task
-from tests.support.zookeeper.forced_faults import Fault, FaultyClient, at_every_request
+from tests.support.zookeeper.forced_faults import FAULTS, Fault, FaultyClient, at_every_request
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable
@@ -371,7 +371,7 @@ async def check_counted(zk: Client, fault: Fault) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", Fault)
+@pytest.mark.parametrize("fault", FAULTS)
 def test_hot_standby_under_any_fault(zookeeper_shared: Address, fault: Fault) -> None:
     async def scenario(zk: FaultyClient) -> None:
         async with corral.connect(zookeeper_shared) as two:
@@ -389,7 +389,7 @@ def test_hot_standby_under_any_fault(zookeeper_shared: Address, fault: Fault) ->
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", Fault)
+@pytest.mark.parametrize("fault", FAULTS)
 def test_cold_standby_under_any_fault(zookeeper_shared: Address, fault: Fault) -> None:
     async def scenario(zk: FaultyClient) -> None:
         async with corral.connect(zookeeper_shared) as two:

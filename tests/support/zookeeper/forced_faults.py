@@ -8,6 +8,8 @@ from enum import Enum
 from random import Random
 from typing import TYPE_CHECKING, Any
 
+import pytest
+
 from corral.client import Client, connect
 from corral.client.operations.requests import Requests
 from corral.jute.primitives import JuteError
@@ -31,6 +33,13 @@ class Fault(Enum):
     EXPIRED_BEFORE = "the session ends, and then the request is made"
     EXPIRED_AFTER = "the request is made, and then the session ends"
     CANCELLED = "the task is cancelled once the request is on its way"
+
+
+FAULTS = [
+    pytest.param(fault, marks=pytest.mark.soak if fault in (Fault.LOST_REQUEST, Fault.EXPIRED_BEFORE) else ())
+    for fault in Fault
+]
+"""For slow tests. CI has the faults that leave a request done without an answer: these are the harder ones."""
 
 
 class FaultyRequests(Requests):

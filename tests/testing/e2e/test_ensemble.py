@@ -110,7 +110,7 @@ def test_expired_local_session_is_gone_where_it_was() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("in_process", [True, False])
+@pytest.mark.parametrize("in_process", [True, pytest.param(False, marks=pytest.mark.soak)])
 def test_every_trouble_in_turn(in_process: bool) -> None:
     async def scenario() -> None:
         async with Ensemble(3, observers=1, in_process=in_process, syncLimit=5) as ensemble:

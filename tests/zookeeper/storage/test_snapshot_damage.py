@@ -17,7 +17,7 @@ from corral.zookeeper.storage.snapshot_file import load_snapshot, read_snapshot_
 from tests.support.zookeeper.trees import EXTENDED, facts, snapshot_of, varied_tree
 
 COMPRESSIONS = ("", "gz", "snappy")
-BITS_OF_A_BYTE = (1, pytest.param(8, marks=pytest.mark.slow))
+BITS_OF_A_BYTE = (1, pytest.param(8, marks=[pytest.mark.slow, pytest.mark.soak]))
 
 
 @cache

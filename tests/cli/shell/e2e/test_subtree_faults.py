@@ -11,7 +11,7 @@ from corral.client import Client, connect
 from corral.subtrees.copying import Place, Policy, copy, move
 from corral.subtrees.reading import read_subtree
 from corral.subtrees.writing import Existing, Outcome, Tally
-from tests.support.zookeeper.forced_faults import Fault, FaultyClient, at_every_request
+from tests.support.zookeeper.forced_faults import FAULTS, Fault, FaultyClient, at_every_request
 
 if TYPE_CHECKING:
     from corral.testing import Address
@@ -35,7 +35,7 @@ async def found(zk: Client, root: str) -> dict[str, bytes | None]:
     return {"/a" + node.path.removeprefix(root): node.data async for node in read_subtree(zk, root, data=True)}
 
 
-@pytest.mark.parametrize("fault", Fault)
+@pytest.mark.parametrize("fault", FAULTS)
 def test_a_copy_is_whole_or_says_that_it_is_not(zookeeper_shared: Address, fault: Fault) -> None:
     tallies: list[Tally] = []
     over: list[bool] = []
@@ -65,7 +65,7 @@ def test_a_copy_is_whole_or_says_that_it_is_not(zookeeper_shared: Address, fault
     assert asyncio.run(at_every_request(zookeeper_shared.server, fault, scenario, check)) > 10
 
 
-@pytest.mark.parametrize("fault", Fault)
+@pytest.mark.parametrize("fault", FAULTS)
 def test_a_move_loses_nothing(zookeeper_shared: Address, fault: Fault) -> None:
     tallies: list[Tally] = []
     over: list[bool] = []
@@ -97,7 +97,7 @@ def test_a_move_loses_nothing(zookeeper_shared: Address, fault: Fault) -> None:
     assert asyncio.run(at_every_request(zookeeper_shared.server, fault, scenario, check)) > 20
 
 
-@pytest.mark.parametrize("fault", Fault)
+@pytest.mark.parametrize("fault", FAULTS)
 def test_overwriting_and_deleting_ends_the_same(zookeeper_shared: Address, fault: Fault) -> None:
     over: list[bool] = []
     policy = Policy(Existing.OVERWRITE, delete=True)

@@ -428,7 +428,8 @@ def test_kill_under_load_loses_nothing_acknowledged(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.soak)])
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", [0, 1])
 def test_many_kills_under_load_lose_nothing_acknowledged(tmp_path: Path, seed: int) -> None:
     kill_under_load(tmp_path / "data", rounds=25, seed=seed)
 

@@ -51,6 +51,9 @@ class SentTypes(NamedTuple):
 class RecordSink(Sink):
     """Turns rows into records. A subclass adds what is abstract here and in :class:`Sink`."""
 
+    keeps_types = False
+    """Whether the next run gets what :meth:`store_types` is given."""
+
     def __init__(self, context: SinkContext) -> None:
         super().__init__(context)
         settings = context.settings
@@ -216,9 +219,11 @@ class RecordSink(Sink):
         is_refiltered = not changed.isdisjoint(names_in(condition)) or (
             statement.converts(condition) and statement.has_words("COLLATE", "CONVERT")
         )
-        key = sent.key if sent else [column.lower() for column in (schema.record_key if schema else ())]
-        # With known types, the next record shows a new key.
-        is_rekeyed = sent is None and schema is not None and _may_change_key(statement, schema, changed)
+        key_now = [column.lower() for column in (schema.record_key if schema else ())]
+        key = sent.key if sent else key_now
+        # With known types, the next record shows a new key. But a restart may come before it.
+        can_wait = sent is not None and (self.keeps_types or key == key_now)
+        is_rekeyed = not can_wait and schema is not None and _may_change_key(statement, schema, changed)
         # Consumers find a row by the text of its key, or else of all its values.
         changed |= values.reformatted.intersection(key) if key else values.reformatted
         changed -= selection.hidden_columns(name, changed)

@@ -62,6 +62,7 @@ class TopicSink(RecordSink):
 
     needs_each_checkpoint = False
     takes_batches = True
+    keeps_types = True
 
     def __init__(self, context: SinkContext) -> None:
         super().__init__(context)

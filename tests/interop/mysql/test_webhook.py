@@ -16,12 +16,16 @@ from corral.mysql.checks.task import check_task
 from corral.mysql.errors import ConflictError, UnreachableError
 from corral.mysql.schema.selection import Selection
 from corral.mysql.settings import TaskSettings, Webhook
+from corral.mysql.sinks.webhook_sink import WebhookSink
 from tests.support.interop.databases import Database
 from tests.support.interop.peers import LOOPBACK
 from tests.support.interop.replicated import LIMIT_S, Memory, Task
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+
+    from corral.mysql.schema.selection import TableName
+    from corral.mysql.source.snapshot import TableState
 
 
 class Receiver:
@@ -37,7 +41,7 @@ class Receiver:
         self.url = ""
         self.notices: list[tuple[str, str]] = []
         self.misfits: list[dict[str, Any]] = []
-        """Changes that do not fit the rows: they came twice, or an earlier one is missing."""
+        """Wrong headers, and changes that do not fit the rows: they came twice, or an earlier one is missing."""
 
     def take(self, body: dict[str, Any]) -> int | None:
         fault = self.faults.pop(0) if self.faults else 200
@@ -56,6 +60,9 @@ class Receiver:
             table = self.rows.setdefault(change["table"], {})
             if change["op"] == "t":
                 table.clear()
+                continue
+            if change["key"] is None:
+                table[len(table)] = change["after"]
                 continue
             key = change["key"]["id"]
             if change["op"] != "r" and (key in table) == (change["op"] == "c"):
@@ -76,8 +83,10 @@ def receiving() -> Iterator[Receiver]:
 
         def do_POST(self) -> None:
             body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-            assert self.headers["Authorization"] == "Bearer secret"
-            assert self.headers["Idempotency-Key"] == f"search-{body['number']}"
+            # The server would swallow a failed assertion, and the task would only try again.
+            headers = {"Authorization": "Bearer secret", "Idempotency-Key": f"search-{body['number']}"}
+            if any(self.headers[name] != value for name, value in headers.items()):
+                receiver.misfits.append(dict(self.headers))
             status = receiver.take(body)
             if status is None:
                 self.close_connection = True
@@ -275,3 +284,120 @@ def test_no_change_is_lost_if_the_settings_change_before_a_request_is_repeated(
         is_split_anew = count > 10 and (rows, excluded) != (10, ())
         assert told == ({"parts.t", "parts.u"} if is_split_anew else set())
         receiver.misfits = [change for change in receiver.misfits if change["table"] not in told]
+
+
+def make_task(source: Database, receiver: Receiver, *statements: str) -> Task:
+    """For a database that these statements fill, and whose table ``z`` is the last one of the snapshot."""
+    source.run(
+        "DROP DATABASE IF EXISTS again",
+        "CREATE DATABASE again",
+        "USE again",
+        "CREATE TABLE z (id INT PRIMARY KEY) SELECT 0 AS id",
+        *statements,
+    )
+    task = Task(source, source, "search", include=("again",))
+    task.notes = Memory()
+    webhook = Webhook(receiver.url, {"Authorization": "Bearer secret"}, rows=2)
+    task.settings = replace(task.settings, webhook=webhook, truncates=True)
+    return task
+
+
+def catch_up(task: Task, receiver: Receiver) -> None:
+    """Wait until the snapshot is complete, and the program has all changes and notices."""
+    until(lambda: 0 in receiver.rows.get("again.z", ()), task)
+    # The notices of a repeated request come with the next one.
+    for _ in range(2):
+        ((number,),) = task.source.run("SELECT MAX(id) + 1 FROM again.z")
+        task.source.run(f"INSERT INTO again.z VALUES ({number})")
+        until(lambda number=number: number in receiver.rows.get("again.z", ()), task)
+
+
+@pytest.mark.parametrize(
+    ("faults", "is_told"), [([422], False), ([None, 404], False), ([None] * 4 + [401], False), ([None, 422], True)]
+)
+def test_a_refusal_does_not_prove_that_no_earlier_attempt_was_taken(
+    source: Database, faults: list[int | None], is_told: bool
+) -> None:
+    with receiving() as receiver:
+        task = make_task(source, receiver, "CREATE TABLE t (id INT)")
+        with task:
+            catch_up(task, receiver)
+            receiver.faults = list(faults)
+            source.run("INSERT INTO again.t VALUES (1)")
+            if len(faults) > 4:
+                with pytest.raises(UnreachableError):
+                    task.fail()
+            else:
+                catch_up(task, receiver)
+        with task:
+            catch_up(task, receiver)
+        assert [table for table, _ in receiver.notices] == ["again.t"] * is_told
+        assert is_told or list(receiver.rows["again.t"].values()) == [{"id": 1}]
+
+
+@pytest.mark.parametrize("truncates", [True, False])
+def test_an_interrupted_snapshot_of_a_table_without_a_key_does_not_add_rows(source: Database, truncates: bool) -> None:
+    with receiving() as receiver:
+        task = make_task(source, receiver, "CREATE TABLE t (id INT)", "INSERT INTO t VALUES (1), (2), (3)")
+        task.settings = replace(task.settings, truncates=truncates)
+        receiver.faults = [None] * 4
+        with task, pytest.raises(UnreachableError):
+            task.fail()
+        source.run("DELETE FROM again.t WHERE id = 1")
+        with task:
+            catch_up(task, receiver)
+        assert [table for table, _ in receiver.notices] == ([] if truncates else ["again.t"])
+        assert not truncates or list(receiver.rows["again.t"].values()) == [{"id": 2}, {"id": 3}]
+
+
+def test_a_table_that_was_empty_in_its_snapshot_is_not_read_again(
+    source: Database, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    end_step = WebhookSink.end_step
+
+    def insert_after_step(sink: WebhookSink, name: TableName, state: TableState | None) -> None:
+        end_step(sink, name, state)
+        monkeypatch.setattr(WebhookSink, "end_step", end_step)
+        source.run("INSERT INTO again.t VALUES (1)")
+
+    monkeypatch.setattr(WebhookSink, "end_step", insert_after_step)
+    with receiving() as receiver:
+        task = make_task(source, receiver, "CREATE TABLE t (id INT)")
+        receiver.faults = [None] * 4
+        with task, pytest.raises(UnreachableError):
+            task.fail()
+        with task:
+            catch_up(task, receiver)
+        assert (list(receiver.rows["again.t"].values()), receiver.notices) == ([{"id": 1}], [])
+
+
+def test_a_new_key_does_not_wait_for_the_next_change(source: Database) -> None:
+    """After a restart, the task would not know the old key."""
+    with receiving() as receiver:
+        task = make_task(source, receiver, "CREATE TABLE t (id INT PRIMARY KEY, v INT NOT NULL) SELECT 1 AS id, 1 AS v")
+        with task:
+            catch_up(task, receiver)
+            source.run("ALTER TABLE again.t DROP PRIMARY KEY, ADD PRIMARY KEY (id, v)")
+            catch_up(task, receiver)
+        assert any("t" in operations for _, operations in receiver.requests)
+
+
+@pytest.mark.parametrize("cause", ["", "other changes", "release"])
+def test_a_notice_tells_of_a_repeated_request_that_differs(source: Database, cause: str) -> None:
+    with receiving() as receiver:
+        task = make_task(source, receiver, "CREATE TABLE t (id INT PRIMARY KEY, v INT)")
+        with task:
+            catch_up(task, receiver)
+            receiver.faults = [200] + [None] * 4
+            source.run("INSERT INTO again.t VALUES (1, 1), (2, 1), (3, 1), (4, 1), (5, 1)")
+            with pytest.raises(UnreachableError):
+                task.fail()
+        stored = json.loads(task.notes.stored)
+        if cause == "release":
+            stored = {key: stored[key] for key in stored.keys() - {"checksums", "split", "fingerprint"}}
+        elif cause:
+            stored["checksums"]["again.t"] ^= 1
+        task.notes.stored = json.dumps(stored)
+        with task:
+            catch_up(task, receiver)
+        assert [table for table, _ in receiver.notices] == ["again.t"] * bool(cause)

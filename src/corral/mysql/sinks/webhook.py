@@ -23,6 +23,18 @@ _LONGEST_PAUSE_S: Final = 60.0
 _SHOWN: Final = 500
 _MAY_PASS: Final = frozenset({408, 425, 429})
 """Answers that ask for another attempt; so do those from 500 on."""
+_NOT_REACHED: Final = frozenset({*range(300, 400), 401, 403, 404, 405, 407, 410})
+"""Refusals that a proxy gives, too, whatever the request contains."""
+
+
+class RefusedError(ConflictError):
+    """The response to a request asks for no other attempt."""
+
+    def __init__(self, message: str, status: int, *, is_retry: bool) -> None:
+        super().__init__(message)
+        self.is_retry = is_retry
+        """Then the program may have taken an earlier attempt."""
+        self.may_be_for_changes = status not in _NOT_REACHED
 
 
 class WebhookClient:
@@ -51,12 +63,12 @@ class WebhookClient:
             body: JSON.
             key: the same one for each attempt to send the same.
 
-        Raises ConflictError if the program refuses it, and UnreachableError if it does not answer or has a problem.
+        Raises RefusedError if the program refuses it, and UnreachableError if it does not answer or has a problem.
         """
         problem = ""
         backoff = Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S)
         pause_s = 0.0
-        for _ in range(_ATTEMPTS):
+        for attempt in range(_ATTEMPTS):
             if self._stopped.wait(pause_s):
                 break
             pause_s = backoff.next()
@@ -69,7 +81,7 @@ class WebhookClient:
                 return
             problem = f"{status} {reason}: {text}" if text else f"{status} {reason}"
             if status < 500 and status not in _MAY_PASS:
-                raise ConflictError(f"{self._name} refuses changes: {problem}")
+                raise RefusedError(f"{self._name} refuses changes: {problem}", status, is_retry=attempt > 0)
             if wait.isdigit():
                 pause_s = min(float(wait), _LONGEST_PAUSE_S)
         raise UnreachableError(f"{self._name} does not take changes now: {problem}")

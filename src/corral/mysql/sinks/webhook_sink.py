@@ -3,7 +3,8 @@
 The program cannot store them together with the checkpoint. So a request comes twice if its response was lost, or if the
 replicator ended before it had noted the response. It then has the same number and the same changes: before each
 request, the sink stores its number and the transaction that it ends with. The parts of a large transaction are all
-repeated, and only the same settings give the same parts.
+repeated, and only the same settings give the same parts. Records also depend on how the source's tables are now, so
+checksums reveal a repeat that differs.
 
 Notices are stored with the checkpoint until the program has taken them.
 """
@@ -13,22 +14,25 @@ from __future__ import annotations
 import hashlib
 import json
 import time
+import zlib
 from dataclasses import asdict, dataclass, replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.mysql.binlog.positions import Position
-from corral.mysql.errors import ConflictError, ReplicationError, check_version
+from corral.mysql.errors import ReplicationError, check_version
 from corral.mysql.findings import Finding
 from corral.mysql.schema.selection import TableName
 from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.sinks.records import RecordSink, tables_from_json, tables_to_json
-from corral.mysql.sinks.webhook import WebhookClient
+from corral.mysql.sinks.webhook import RefusedError, WebhookClient
 from corral.mysql.source.later_changes import LaterTables
+from corral.mysql.source.snapshot import Phase
 from corral.system.settings.redaction import redact_url
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
 
+    from corral.mysql.binlog.tables import Table
     from corral.mysql.settings import TaskSettings
     from corral.mysql.sinks.base import SinkContext
     from corral.mysql.sinks.change_records import Record
@@ -49,6 +53,15 @@ class _End:
     """How many of the gathered changes come before it."""
 
 
+class _Change(NamedTuple):
+    """Size and checksum leave out what depends on the server and the time, so they are the same in a repeat."""
+
+    text: bytes
+    size: int
+    checksum: int
+    table: TableName
+
+
 class WebhookSink(RecordSink):
     """Sends what was written in the order of the source, one request at a time."""
 
@@ -62,9 +75,8 @@ class WebhookSink(RecordSink):
         self._rows = webhook.rows
         self._client = WebhookClient(webhook)
         self._notes = context.notes
-        self._changes: list[tuple[bytes, int, TableName]] = []
-        """What was written and not sent, its size, and its table. The size is without what depends on the server and
-        the time: changes that are repeated must come in the same requests."""
+        self._changes: list[_Change] = []
+        """What was written and not sent."""
         self._size = 0
         self._has_new_notices = False
 
@@ -100,6 +112,8 @@ class WebhookSink(RecordSink):
         """Then it may have left out any other table, too: the first release has not stored its patterns."""
         self._dropped: set[str] = set(stored.get("dropped", ()))
         """Databases that the settings have left out before the task came to their DROP. That names no tables."""
+        self._unfinished: TableName | None = TableName(*stored["unfinished"]) if stored.get("unfinished") else None
+        """A table whose snapshot cannot be resumed, and of which rows were sent since the checkpoint."""
         self._open_recovery(stored)
 
     def _open_recovery(self, stored: Mapping[str, Any]) -> None:
@@ -110,6 +124,10 @@ class WebhookSink(RecordSink):
         """The tables of the requests since the checkpoint, if those are parts of a transaction."""
         # The first release has not stored this.
         self._repeats_whole = self.is_recovering and stored.get("split") == []
+        self._checksums: dict[str, int] = {}
+        """For each table, of its changes since the checkpoint and the numbers of their requests."""
+        self._expected: dict[str, int] | None = stored.get("checksums") if self.is_recovering else None
+        """Those of the previous run, until this one has repeated its last request."""
         if self._split and stored["fingerprint"] != self._fingerprint:
             for name in sorted(self._split):
                 self.note_unlogged(
@@ -119,6 +137,8 @@ class WebhookSink(RecordSink):
 
     def start(self, position: Position, *, is_new: bool) -> None:
         super().start(position, is_new=is_new)
+        if (name := self._unfinished) in self._snapshot.pending:
+            self.note_gap(name, f"the snapshot of {name} was interrupted, and cannot be resumed", position)
         before, selection = self._before, self._selection
         if before == selection:
             return
@@ -178,17 +198,27 @@ class WebhookSink(RecordSink):
                 self._send_part(gtid)
             change = start + (key or b"null") + b"," + value[1:]
             size = value.rindex(b',"source":{')
-            self._changes.append((change, size, table))
+            self._changes.append(_Change(change, size, zlib.crc32(value[:size]), table))
             self._size += size
+
+    def write_snapshot(self, name: TableName, table: Table, rows: list[tuple[Any, ...]], position: Position) -> None:
+        if self._snapshot.pending[name].phase is not Phase.COPYING:
+            self._unfinished = name
+        super().write_snapshot(name, table, rows, position)
 
     def reach(self, checkpoint: Checkpoint, gtid: str | None) -> None:
         self._reached = _End(checkpoint, gtid, len(self._changes))
+        if not self._changes and not self.is_recovering:
+            # A repeat from an earlier one would lack the changes of tables that were still pending there.
+            self.checkpoint = checkpoint
 
     def commit(self) -> None:
         has_changes, self._has_new_notices = bool(self._changes), False
         if has_changes:
             self._send(len(self._changes), self._reached.gtid)
-        self._pass(now=not has_changes)
+        if self._reached.gtid is not None:
+            self._compare_repeat()
+        self._pass(now=not has_changes or self._unfinished is not None)
         # Programs from before `truncates` existed have never had a request without changes.
         if self._notices and self._settings.truncates:
             self._send(0, None)
@@ -197,7 +227,7 @@ class WebhookSink(RecordSink):
     def _pass(self, *, now: bool = False) -> None:
         """Everything up to the end that was reached has been taken."""
         self.checkpoint = self._reached.checkpoint
-        self._reached = replace(self._reached, changes=0)
+        self._reached, self._unfinished = replace(self._reached, changes=0), None
         self._forget_requests()
         # If this is lost, the next runner sends the last request once more.
         self._note(now=now)
@@ -206,10 +236,25 @@ class WebhookSink(RecordSink):
         """What follows the checkpoint gets new numbers."""
         self._first = self._next = self._sent + 1
         self.ends_with, self._split, self._repeats_whole = None, set(), False
+        self._checksums, self._expected = {}, None
+
+    def _compare_repeat(self) -> None:
+        """The program passes over repeated requests. So what differs in them is missing, or comes again later."""
+        expected, self._expected = self._expected, None
+        if expected is not None:
+            differing = {table for table, _ in expected.items() ^ self._checksums.items()}
+            self._note_doubt(
+                differing, "a request was repeated with other changes, so some may be missing or come twice"
+            )
+
+    def _note_doubt(self, tables: Iterable[str], cause: str) -> None:
+        """Leaves out the tables whose notice has a more exact cause, as after a skip."""
+        for table in sorted({*tables} - {table for table, column, _ in self._notices if not column}):
+            self._notices[table, "", cause] = None
 
     def _send_part(self, gtid: str | None) -> None:
         """Send a part of a transaction that is too large for one request."""
-        if gtid is not None and self._reached.changes:
+        if self._reached.changes:
             # The transactions before are complete. Each request for a part belongs to this one alone.
             self._send(self._reached.changes, self._reached.gtid)
             self._pass()
@@ -226,9 +271,16 @@ class WebhookSink(RecordSink):
         self.ends_with = gtid
         self._sent = max(self._sent, number)
         changes, self._changes = self._changes[:count], self._changes[count:]
-        self._size = sum(size for _, size, _ in self._changes)
-        if gtid is not None and (is_part or self._split):
-            self._split.update(table for _, _, table in changes)
+        self._size = sum(change.size for change in self._changes)
+        if gtid is not None:
+            if is_part or self._split:
+                self._split.update(change.table for change in changes)
+            self._add_checksums(changes, number)
+            if is_repeated and is_part and self._expected is None:
+                # The first release has stored no checksums, and has cut transactions in other places.
+                self._expected = {}
+            if number == self._sent:
+                self._compare_repeat()
         self._note(now=True)
         head: dict[str, object] = {"task": self._task, "number": number}
         if self._notices:
@@ -236,21 +288,32 @@ class WebhookSink(RecordSink):
                 {"table": table, "column": column or None, "cause": cause} for table, column, cause in self._notices
             ]
         start = json.dumps(head, ensure_ascii=False)[:-1].encode()
-        body = start + b',"changes":[' + b",".join(change for change, _, _ in changes) + b"]}"
+        body = start + b',"changes":[' + b",".join(change.text for change in changes) + b"]}"
         try:
             self._client.post(body, f"{self._task}-{number}")
-        except ConflictError as error:
+        except RefusedError as error:
             if not count:
                 raise ReplicationError(f"{error}. It must take a request that has only notices") from error
-            if number == self._first:
-                # None of these changes was taken, so they may come in other requests.
-                self.ends_with = None
+            may_be_taken = is_repeated or error.is_retry
+            if number == self._first and (error.may_be_for_changes or not may_be_taken):
+                # The changes come in other requests, to find the transaction that is refused.
+                if may_be_taken:
+                    cause = "a request was refused when it was repeated, so its changes may come twice"
+                    self._note_doubt([*self._checksums, *(self._expected or ())], cause)
+                self._forget_requests()
                 self._note(now=True)
             raise
         self._next = number + 1
         if not is_repeated:
             # The program passes over a number that it has had, also if the notices are new.
             self._notices.clear()
+
+    def _add_checksums(self, changes: list[_Change], number: int) -> None:
+        by_table: dict[TableName, list[int]] = {}
+        for change in changes:
+            by_table.setdefault(change.table, [number]).append(change.checksum)
+        for table, values in by_table.items():
+            self._checksums[str(table)] = zlib.crc32(json.dumps(values).encode(), self._checksums.get(str(table), 0))
 
     def _note(self, *, now: bool) -> None:
         """Tell the next runner how to continue."""
@@ -270,6 +333,8 @@ class WebhookSink(RecordSink):
             "ends_with": self.ends_with,
             "split": sorted(self._split),
             "fingerprint": self._fingerprint,
+            "checksums": self._checksums if self._expected is None else self._expected,
+            "unfinished": self._unfinished,
             "notices": list(self._notices),
             "left_out": sorted(self._left_out),
             "upgraded": self._is_upgraded,

@@ -68,6 +68,7 @@ def test_remedies_make_a_task_ready(kind: str, tmp_path: Path) -> None:
             ("Line", settings.selection, True),
             ("line", renamed, False),
             ("text", renamed, False),
+            ("line", replace(settings.selection, hidden=("shop.without_key.line",)), True),
         ):
             findings = check_task(replace(settings, newest_by=column, selection=selection))
             assert [each.is_error for each in findings if "newest_by" in each.problem] == [is_error]

@@ -248,14 +248,16 @@ def _check_newest_by(column: str, selection: Selection, source: Source, names: l
         # Conflicts are decided by the names at the target, so a renamed column can be given by either name.
         schema, renamed = source.cached_schema(name), selection.column_names(name)
         wanted = renamed.get(column.lower(), column)
-        return schema is not None and all(renamed.get(it.name.lower(), it.name) != wanted for it in schema.columns)
+        columns = {each.name for each in schema.columns} if schema else set()
+        copied = columns - selection.hidden_columns(name, columns)
+        return schema is not None and all(renamed.get(each.lower(), each) != wanted for each in copied)
 
     lacking = list(filter(lacks, names))
     if lacking:
         yield Finding(
             lacking == names,
-            f"newest_by: there is no column {column} in {some(lacking)}, so the older row can win a conflict there",
-            "correct newest_by, also its letter case, or add the column",
+            f"newest_by: no column {column} is copied of {some(lacking)}, so the older row can win a conflict there",
+            "correct newest_by, also its letter case, or add the column and do not hide it",
         )
 
 

@@ -20,7 +20,7 @@ from corral.move.groups import NotCopiedError, resume
 from corral.move.inventory import read_cluster, read_ends, read_topics
 from corral.move.losses import find_deleted, positions_of
 from corral.move.opposite import find_covered, read_opposite
-from corral.move.state import describe_losses, suspended_rules
+from corral.move.state import DOUBT, describe_losses, suspended_rules
 from corral.move.streams import read_internal_topics
 from corral.move.topic_settings import COPIED_BY
 
@@ -105,15 +105,15 @@ class Cutover:
         back = read_opposite(self._source, self._target)
         entered = read_topics(self.entering, read)
         ends = read_ends(self.entering, entered.values(), committed=False)
+        opened = {topic for topic in needed if not topics[topic].all_settings.get(COPIED_BY)}
         if self._is_back:
             forth, back = back, forth
             if not force:
-                self._check_left_behind(group, left_ends, forth, back)
+                self._check_left_behind(group, left_ends, forth, back, opened)
                 self._check_losses_back(moving, left_ends, forth, back)
         if not (self._is_back and force):
-            self._check_state(
-                name, {each: span for each, span in left_ends.items() if each.topic in internal}, forth, back
-            )
+            internal_ends = {each: span for each, span in left_ends.items() if each.topic in internal}
+            self._check_state(name, internal_ends, forth, back, opened)
         created = self._read_created(forth)
         steps = []
         for partition, offset in sorted(group.offsets.items()):
@@ -147,6 +147,21 @@ class Cutover:
                 passed[step.partition] = range(copied_back, min(step.after, spans[-1].stop))
         own = find_covered(self.leaving, self.entering, passed)
         return [step._replace(after=own.get(step.partition, step.after)) for step in steps]
+
+    def _find_covered_here(
+        self,
+        starts: Mapping[TopicPartition, int],
+        ends: Mapping[TopicPartition, tuple[int, int]],
+        back: Mapping[TopicPartition, OffsetMap],
+        topics: Container[str],
+    ) -> Container[TopicPartition]:
+        """Where the left cluster may have own records from these offsets on that the checkpoints take for copies."""
+        offsets = {
+            each: range(max(start, ends[each][0]), min(ends[each][1], spans[-1].stop))
+            for each, start in starts.items()
+            if each.topic in topics and each in ends and (spans := back.get(each, OffsetMap()).kept_spans())
+        }
+        return find_covered(self.entering, self.leaving, offsets, or_doubtful=True)
 
     def _read_created(self, forth: Mapping[TopicPartition, OffsetMap]) -> Container[TopicPartition]:
         """The partitions that the move has created in the entered cluster, and that others could write to first."""
@@ -186,7 +201,8 @@ class Cutover:
             unread = range(max(loss.offsets.start, offsets[loss.partition]), loss.offsets.stop)
             # The entered cluster has the originals of deleted copies.
             copies = back[loss.partition].target_spans() if loss.partition in back else []
-            return not any(start <= unread.start and unread.stop <= stop for start, stop in copies)
+            is_copy = any(start <= unread.start and unread.stop <= stop for start, stop in copies)
+            return loss.kind == DOUBT or not is_copy
 
         if errors := describe_losses(state, move, {topic for topic, _ in offsets}, found, is_unread):
             raise NotYetError("; ".join(errors))
@@ -250,22 +266,27 @@ class Cutover:
         ends: Mapping[TopicPartition, tuple[int, int]],
         forth: Mapping[TopicPartition, OffsetMap],
         back: Mapping[TopicPartition, OffsetMap],
+        writable: Container[str],
     ) -> None:
         """Raise NotYetError if the group has not read records that were only written to the new cluster."""
-        for partition, offset in group.offsets.items():
+        offsets = {each: offset for each, offset in group.offsets.items() if each not in forth}
+        covered = self._find_covered_here(offsets, ends, back, writable)
+        for partition, offset in offsets.items():
             known = back.get(partition)
-            if partition in forth or known is None or partition not in ends:
+            if known is None or partition not in ends:
                 continue
             first, end = ends[partition]
-            for start, stop in (*known.gaps, (known.target_end, end)):
-                if find_other(self.leaving, partition, max(start, offset, first), stop, known.has_target) is not None:
-                    raise NotYetError(
-                        f"{group.name} has not read all records of {partition} that were written to"
-                        f" {self.leaving.bootstrap_servers}, and {self.entering.bootstrap_servers} lacks them."
-                        f" Copy them back first: corral move run --from {self.leaving.bootstrap_servers}"
-                        f" --to {self.entering.bootstrap_servers};"
-                        " or leave them behind with --force"
-                    )
+            if partition in covered or any(
+                find_other(self.leaving, partition, max(start, offset, first), stop, known.has_target) is not None
+                for start, stop in (*known.gaps, (known.target_end, end))
+            ):
+                raise NotYetError(
+                    f"{group.name} has not read all records of {partition} that were written to"
+                    f" {self.leaving.bootstrap_servers}, and {self.entering.bootstrap_servers} lacks them."
+                    f" Copy them back first: corral move run --from {self.leaving.bootstrap_servers}"
+                    f" --to {self.entering.bootstrap_servers};"
+                    " or leave them behind with --force"
+                )
 
     def _check_state(
         self,
@@ -273,24 +294,25 @@ class Cutover:
         ends: Mapping[TopicPartition, tuple[int, int]],
         forth: Mapping[TopicPartition, OffsetMap],
         back: Mapping[TopicPartition, OffsetMap],
+        writable: Container[str],
     ) -> None:
         """Raise NotYetError unless the internal topics of a streams application are copied to their ends.
 
         It has no offsets in its changelogs, and would go on with an older state or none, without any error.
         """
+        covered = self._find_covered_here({each: 0 for each in ends if each not in forth}, ends, back, writable)
         for partition, (first, end) in sorted(ends.items()):
             known = back.get(partition, OffsetMap())
             copied = max(first, forth.get(partition, OffsetMap()).copied_until)
-            for start, stop in (*known.gaps, (known.target_end, end)):
-                if (
-                    find_other(self.leaving, partition, max(start, copied), min(stop, end), known.has_target)
-                    is not None
-                ):
-                    raise NotYetError(
-                        f"{partition} has state of {group} that {self.entering.bootstrap_servers} lacks:"
-                        f" copy it with `corral move run --from {self.leaving.bootstrap_servers} --to"
-                        f" {self.entering.bootstrap_servers}`, or leave the topic out with --topic"
-                    )
+            if partition in covered or any(
+                find_other(self.leaving, partition, max(start, copied), min(stop, end), known.has_target) is not None
+                for start, stop in (*known.gaps, (known.target_end, end))
+            ):
+                raise NotYetError(
+                    f"{partition} has state of {group} that {self.entering.bootstrap_servers} lacks:"
+                    f" copy it with `corral move run --from {self.leaving.bootstrap_servers} --to"
+                    f" {self.entering.bootstrap_servers}`, or leave the topic out with --topic"
+                )
 
     def commit(self, group: Group, steps: Sequence[Step]) -> None:
         """Let the group go on there. Raises ClientError, MoveError.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from typing import TYPE_CHECKING
 
 from corral.move.checkpoints.bindings import find_conflicts
@@ -9,8 +10,8 @@ from corral.move.checkpoints.topic import SLOTS, fetch_progress, read_state
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.loop_prevention import LoopPrevention, moves_from
 from corral.move.copy.reading import find_uncopied
-from corral.move.own_start import find_own_start
-from corral.move.state import BINDING, PROMOTED, suspended_rules, topics_given_at
+from corral.move.own_start import OwnStart, find_own_start
+from corral.move.state import BINDING, DOUBT, PROMOTED, Loss, suspended_rules, topics_given_at
 from corral.move.topic_settings import COPIED_BY
 
 if TYPE_CHECKING:
@@ -20,6 +21,8 @@ if TYPE_CHECKING:
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.checkpoints.ranges import OffsetMap
     from corral.move.inventory import Topic
+
+log = logging.getLogger("corral.move")
 
 
 async def _fetch_opposite(
@@ -36,7 +39,7 @@ async def _fetch_opposite(
 
 async def fetch_copied_ends(
     source: MoveClient, target: MoveClient, topics: Container[str], starts: Mapping[TopicPartition, int]
-) -> dict[TopicPartition, int]:
+) -> dict[TopicPartition, OwnStart]:
     """Where the records of the source begin that are not copies, in those topics that were copied with their offsets.
 
     The same move may have made ordinary copies later, with the source's own records before them. Those copies name
@@ -51,15 +54,16 @@ async def fetch_copied_ends(
     promoted, bound = ({key[2] for key in state if key[0] == kind} for kind in (PROMOTED, BINDING))
     recreated = await find_created(target, source, {topic for topic, _ in kept} - bound)
     loop_prevention = LoopPrevention(source, target, (await target.metadata()).cluster_id)
-    ends: dict[TopicPartition, int] = {}
+    ends: dict[TopicPartition, OwnStart] = {}
     for partition, spans in kept.items():
         if partition.topic in promoted and partition.topic in bound:
-            ends[partition] = await _find_kept_end(source, loop_prevention, partition, spans)
+            ends[partition] = OwnStart(await _find_kept_end(source, loop_prevention, partition, spans))
         elif partition in starts:
             # The target may have deleted the offsets since then that told it.
-            ends[partition] = starts[partition]
+            ends[partition] = OwnStart(starts[partition])
         elif partition.topic not in recreated:
-            ends[partition] = await find_own_start(source, target, loop_prevention, partition, spans)
+            found = await find_own_start(source, target, loop_prevention, partition, spans)
+            ends[partition] = OwnStart(found.offset) if partition.topic in promoted else found
     return ends
 
 
@@ -109,12 +113,18 @@ def read_opposite(source: ClientProperties, target: ClientProperties) -> dict[To
 
 
 def find_covered(
-    source: ClientProperties, target: ClientProperties, offsets: Mapping[TopicPartition, range]
+    source: ClientProperties,
+    target: ClientProperties,
+    offsets: Mapping[TopicPartition, range],
+    *,
+    or_doubtful: bool = False,
 ) -> dict[TopicPartition, int]:
     """Where the target's own records begin among these offsets, which the checkpoints of a move take for copies.
 
-    There are such records only if the first release has promoted the topic. Raises ClientError, MoveError.
+    There are such records only if the first release has promoted the topic. ``or_doubtful``: records that may be own
+    ones count, instead of causing a warning. Raises ClientError, MoveError.
     """
+    offsets = {each: span for each, span in offsets.items() if span}
 
     async def find(here: MoveClient) -> dict[TopicPartition, int]:
         async with MoveClient(source) as there:
@@ -122,7 +132,12 @@ def find_covered(
             ends = await fetch_copied_ends(here, there, {topic for topic, _ in offsets}, {})
             found = {}
             for each in ends.keys() & offsets.keys():
-                rest = range(max(ends[each], offsets[each].start), offsets[each].stop)
+                start, doubtful = ends[each]
+                if doubtful and or_doubtful:
+                    start = doubtful.start
+                elif doubtful:
+                    log.warning("%s", Loss(each, doubtful, DOUBT))
+                rest = range(max(start, offsets[each].start), offsets[each].stop)
                 if (own := await find_uncopied(target, loop_prevention, each, rest)) is not None:
                     found[each] = own
             return found

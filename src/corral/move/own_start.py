@@ -7,8 +7,7 @@ back: the target has the originals.
 
 from __future__ import annotations
 
-import logging
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from corral.kafka.client.errors import BrokerError
 from corral.kafka.protocol.errors import ErrorCode
@@ -23,7 +22,13 @@ if TYPE_CHECKING:
     from corral.move.client import MoveClient
     from corral.move.copy.loop_prevention import LoopPrevention
 
-log = logging.getLogger("corral.move")
+
+class OwnStart(NamedTuple):
+    """Where the records of a partition begin that are not copies."""
+
+    offset: int
+    doubtful: range = range(0)
+    """Offsets before that one which count as copies, although their originals are gone."""
 
 
 async def find_own_start(
@@ -32,13 +37,13 @@ async def find_own_start(
     loop_prevention: LoopPrevention,
     partition: TopicPartition,
     spans: Sequence[range],
-) -> int:
+) -> OwnStart:
     """The offset from which the target lacks the source's records. Raises ClientError, MoveError.
 
     ``spans`` has the offsets that are the same on both sides according to the checkpoints.
     """
     if not await _has(source, partition) or not await _has(target, partition):
-        return 0
+        return OwnStart(0)
     first, last = await source.offset(partition, EARLIEST), await source.offset(partition, LATEST)
     # Left out are spans without records, and ordinary copies whose offsets match by chance.
     spans = [
@@ -48,26 +53,29 @@ async def find_own_start(
         or (span.start < last and await find_uncopied(source.properties, loop_prevention, partition, span) is not None)
     ]
     end = max((span.stop for span in spans), default=0)
-    if not spans or await target.offset(partition, LATEST) < end:
+    if not spans or (newest := await target.offset(partition, LATEST)) < end:
         # There are no copies, or the log with their originals was deleted.
-        return 0
+        return OwnStart(0)
     oldest = await target.offset(partition, EARLIEST)
-    start = await _pass_hidden(target, partition, range(max(first, oldest, spans[0].start), min(end, last)))
+    begin = max(first, spans[0].start)
+    shared = range(max(begin, oldest), min(end, last))
+    # Compaction removes aborted records, too. Without later records, the only others that it can have removed at the
+    # end are tombstones and what they have deleted, and it does no harm if their copies return.
+    start = await _pass_hidden(target, partition, shared, or_compacted=newest == end)
     if start <= first:
-        return start
+        return OwnStart(start)
     if start <= spans[0].start:
-        return 0
+        return OwnStart(0)
     original = await _read(target, partition, start - 1) if start > oldest else None
     if original is None:
-        log.warning(
-            "%s: %s has deleted the originals, so all records before offset %d count as copies. If an earlier release"
-            " has promoted the topic and it had transactions, the last of them may be new records that are passed over",
-            *(partition, target.address, start),
-        )
+        proven = await _pass_hidden(target, partition, range(shared.start, start), or_compacted=True)
+        doubtful = range(proven if proven > oldest else begin, start)
+        if await find_uncopied(source.properties, loop_prevention, partition, doubtful) is not None:
+            return OwnStart(start, doubtful)
     elif await _read(source, partition, start - 1) not in (None, original):
         # One of the topics was created again.
-        return 0
-    return start
+        return OwnStart(0)
+    return OwnStart(start)
 
 
 async def _has(client: MoveClient, partition: TopicPartition) -> bool:
@@ -77,12 +85,12 @@ async def _has(client: MoveClient, partition: TopicPartition) -> bool:
     return partition.partition < len(topic.partitions)
 
 
-async def _pass_hidden(client: MoveClient, partition: TopicPartition, offsets: range) -> int:
+async def _pass_hidden(client: MoveClient, partition: TopicPartition, offsets: range, *, or_compacted: bool) -> int:
     """Where the markers and aborted records begin that these offsets end with. The steps grow, as they may be many."""
     start, step = offsets.stop, 1
     while step and start > offsets.start:
         lower = max(offsets.start, start - step)
-        if await is_hidden(client.properties, partition, range(lower, start)):
+        if await is_hidden(client.properties, partition, range(lower, start), or_compacted=or_compacted):
             start, step = lower, step * 2
         else:
             step //= 2

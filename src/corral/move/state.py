@@ -33,6 +33,7 @@ VERSION: Final = 1
 ACCEPTED: Final = "accepted"
 BINDING: Final = "identity"
 COMPACTED: Final = "compacted"
+DOUBT: Final = "doubt"
 ENDED: Final = "ended"
 LOSS: Final = "loss"
 LOST_TOPIC: Final = "lost-topic"
@@ -212,13 +213,22 @@ class Loss(NamedTuple):
     partition: TopicPartition
     offsets: range
     kind: str = LOSS
-    """LOST_TOPIC if the whole topic is gone. If no run has seen where it ended, ``offsets`` has only a start."""
+    """LOST_TOPIC if the whole topic is gone. If no run has seen where it ended, ``offsets`` has only a start.
+
+    DOUBT if the source has the records, but a move back cannot tell them from copies.
+    """
 
     def key(self, kind: str, move: str) -> tuple[str, ...]:
         """Of a state record about it. The value is the offset after the lost ones."""
         return kind, move, self.partition.topic, str(self.partition.partition), str(self.offsets.start)
 
     def __str__(self) -> str:
+        if self.kind == DOUBT:
+            return (
+                f"{self.partition}: the new cluster's offsets {self.offsets[0]} to {self.offsets[-1]} count as copies,"
+                " and the old cluster has no originals left to prove it. If an earlier release has promoted the topic"
+                " and it had transactions, the last of them may be new records that are passed over"
+            )
         if not self.offsets:
             return (
                 f"{self.partition}: the source deleted the topic, or hides it from this user, and no run saw where it"
@@ -233,7 +243,7 @@ def losses_in(state: Entries, move: str, patterns: Collection[str], *, accepted:
     """What all runs of a move have lost of these topics: the losses that the user has accepted, or the others."""
     losses = [
         Loss(TopicPartition(topic, int(partition)), range(int(start), stop), kind)
-        for kind in (LOSS, LOST_TOPIC)
+        for kind in (LOSS, LOST_TOPIC, DOUBT)
         for (topic, partition, start), stop in state_of(state, kind, move).items()
     ]
     topics = set(_matching({loss.partition.topic for loss in losses}, patterns))

@@ -54,9 +54,11 @@ from corral.move.opposite import fetch_copied_ends, find_created, find_unpromote
 from corral.move.plan import make_plan, prepare_target
 from corral.move.sharing import Alone, Shared, worker_name
 from corral.move.state import (
+    DOUBT,
     ENDED,
     LOST_TOPIC,
     REPORT_S,
+    Loss,
     Report,
     begun_topics,
     bound_starts,
@@ -381,7 +383,7 @@ class Worker:
         # They were promoted: the target's own producers write to them now.
         plan.block(dict.fromkeys(others, "it is not a copy any more"))
         try:
-            await self._leave_out_copies(source, target, state, plan)
+            await self._leave_out_copies(source, target, state, plan, maps)
             starts = await self._record_starts(target, state, plan, copied_until_of(maps))
             if is_first:
                 await self._record_patterns(target, plan)
@@ -421,13 +423,21 @@ class Worker:
             log.error("%s", late[topic])
         self._late = late
 
-    async def _leave_out_copies(self, source: MoveClient, target: MoveClient, state: Entries, plan: Plan) -> None:
+    async def _leave_out_copies(
+        self, source: MoveClient, target: MoveClient, state: Entries, plan: Plan, begun: Container[TopicPartition]
+    ) -> None:
         """What the opposite move copies with its offsets must not return, also if it begins after this run."""
         unpromoted = await find_unpromoted(source, target, plan.topics.values())
         plan.block(dict.fromkeys(unpromoted, "it has only copies from the target"))
         others = plan.topics.keys() - unpromoted
         if new := others - self._ended_copies:
-            self._copied_ends |= await fetch_copied_ends(source, target, new, bound_starts(state, self._name))
+            found = await fetch_copied_ends(source, target, new, bound_starts(state, self._name))
+            doubts = [Loss(each, start.doubtful, DOUBT) for each, start in found.items() if start.doubtful]
+            # Where an earlier release has begun the move back, it has passed these offsets long ago.
+            await write_losses(target, self._name, [doubt for doubt in doubts if doubt.partition not in begun])
+            for doubt in doubts:
+                log.warning("%s", doubt)
+            self._copied_ends |= {each: start.offset for each, start in found.items()}
         self._ended_copies = others
 
     async def _record_starts(

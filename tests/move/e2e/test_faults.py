@@ -24,7 +24,7 @@ from corral.kafka.records.batch import Record, build_batch
 from corral.move import client, group_offsets, status
 from corral.move import plan as move_plan
 from corral.move.checkpoints.topic import create_progress_topic, entry_key, read_state, slot_of, write_state
-from corral.move.client import MoveClient, with_client
+from corral.move.client import CLIENT_ID, MoveClient, with_client
 from corral.move.copy import fetching, reading, same_offsets
 from corral.move.copy.time_rules import TimeRules
 from corral.move.copy.writing import Writer
@@ -814,6 +814,8 @@ def test_own_records_at_the_offsets_of_hidden_ones_come_back(brokers, monkeypatc
     write(target, name, [f"own{number}" for number in range(count)])
     create_group(source, "classic", name, (name, 0), 6)
     assert "from 6 to 2" in move(brokers, name, "cutover", name, "--dry-run")
+    create_group(target, "classic", f"{name}-back", (name, 0), 5)
+    assert "has not read all records" in move(brokers, name, "cutover", f"{name}-back", "--back", status=1)
     if between == "keeping":
         move(brokers, name, "run", "--once", "--keep-offsets")
     else:
@@ -832,7 +834,7 @@ def test_own_records_at_the_offsets_of_hidden_ones_come_back(brokers, monkeypatc
         assert f"{copied} records copied" in command(*back, "--name", f"{name}-second")
 
 
-def test_own_records_come_back_although_the_old_topic_has_deleted_its_offsets(brokers, monkeypatch, caplog):
+def test_own_records_come_back_although_the_old_topic_has_deleted_its_offsets(brokers, monkeypatch):
     source, target = brokers
     topics = idle, later, unknown, replaced = [f"bygone-{each}" for each in ("idle", "later", "unknown", "replaced")]
     for topic in topics:
@@ -847,13 +849,36 @@ def test_own_records_come_back_although_the_old_topic_has_deleted_its_offsets(br
     target.create_topic(replaced, retention_ms=-1)
     for topic in (idle, replaced):
         write(target, topic, "abcd")
-    output = move((target, source), "bygone", "run", "--once") + caplog.text
+    create_group(target, "classic", unknown, (unknown, 0), 2)
+    back = "cutover", unknown, "--back", "--dry-run"
+    assert "has not read all records" in move(brokers, "bygone", *back, status=1)
+    output = move((target, source), "bygone", "run", "--once", status=1)
     assert "8 records copied" in output
-    assert f"{unknown}-0: {source.address} has deleted the originals" in output
+    for text in (output, move(brokers, "bygone", *back, status=1)):
+        assert f"{unknown}-0: the new cluster's offsets 0 to 2 count as copies" in text
     # The first run has found where own records begin.
     delete_records(source, (later, 0), 6)
     write(target, later, "abcde")
-    assert "5 records copied" in move((target, source), "bygone", "run", "--once")
+    assert "5 records copied" in move((target, source), "bygone", "run", "--once", "--accept-losses")
+    assert "from 2 to 3" in move(brokers, "bygone", *back)
+
+
+@pytest.mark.parametrize(("name", "is_late"), [("cleaned-idle", False), ("cleaned-late", True)])
+def test_own_records_at_offsets_that_compaction_has_emptied(brokers, monkeypatch, name, is_late):
+    source, target = brokers
+    # Like a compacted log, this one has no records at its last offsets.
+    source.create_topic(name, corral_copied_by=CLIENT_ID)
+    write(source, name, range(2), producer_of(source, **{"client.id": CLIENT_ID}))
+    with_client(endpoint(source), partial(same_offsets.extend_to, partition=partitions.TopicPartition(name, 0), end=5))
+    change_settings(endpoint(source), name, {"corral.copied.by": None})
+    wait_until(lambda: not settings_of(source, name).get("corral.copied.by"))
+    promote_as_the_first_release(brokers, monkeypatch, name, [name])
+    write(target, name, "abcd")
+    if is_late:
+        # A later record may have replaced the originals there.
+        write(source, name, ["late"])
+    output = move((target, source), name, "run", "--once", status=int(is_late))
+    assert ("offsets 2 to 4 count as copies" if is_late else "4 records copied") in output
 
 
 def test_kept_copies_after_a_loss_of_an_earlier_release_do_not_return(brokers):

@@ -104,13 +104,16 @@ async def find_uncopied(
     return None
 
 
-async def is_hidden(source: ClientProperties, partition: TopicPartition, offsets: range) -> bool:
-    """Whether each of these stable offsets still has a marker or an aborted record. Raises ClientError, MoveError."""
+async def is_hidden(source: ClientProperties, partition: TopicPartition, offsets: range, *, or_compacted: bool) -> bool:
+    """Whether each of these stable offsets still has a marker or an aborted record. Raises ClientError, MoveError.
+
+    ``or_compacted``: offsets that compaction has emptied count, too.
+    """
     position = offsets.start
     async with reading(source, {partition: position}, ReadOptions({partition: offsets.stop})) as reader:
         while position < offsets.stop:
             for chunk in await reader.next(PAUSE_S):
-                if chunk.batches or chunk.has_gaps or chunk.deleted or chunk.end < offsets.stop:
+                if chunk.batches or (chunk.has_gaps and not or_compacted) or chunk.deleted or chunk.end < offsets.stop:
                     return False
                 position = chunk.position
     return True

@@ -1,12 +1,7 @@
 """Records to a program that takes them over HTTP.
 
-The program cannot store them together with the checkpoint. So a request comes twice if its response was lost, or if the
-replicator ended before it had noted the response. It then has the same number and the same changes: before each
-request, the sink stores its number and the transaction that it ends with. The parts of a large transaction are all
-repeated, and only the same settings give the same parts. Records also depend on how the source's tables are now, so
-checksums reveal a repeat that differs.
-
-Notices are stored with the checkpoint until the program has taken them.
+Before each request, the sink stores its number and the transaction that it ends with, so that the next run can repeat
+it. Notices are stored with the checkpoint until the program has taken them.
 """
 
 from __future__ import annotations
@@ -16,16 +11,17 @@ import json
 import time
 import zlib
 from dataclasses import asdict, dataclass, replace
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.positions import Position
 from corral.mysql.errors import ReplicationError, check_version
 from corral.mysql.findings import Finding
 from corral.mysql.schema.selection import TableName
 from corral.mysql.sinks.base import Checkpoint
+from corral.mysql.sinks.left_out_tables import LeftOutTables
 from corral.mysql.sinks.records import RecordSink, tables_from_json, tables_to_json
 from corral.mysql.sinks.webhook import RefusedError, WebhookClient
-from corral.mysql.source.later_changes import LaterTables
+from corral.mysql.sinks.webhook_requests import Requests, WebhookChange
 from corral.mysql.source.snapshot import Phase
 from corral.system.settings.redaction import redact_url
 
@@ -41,6 +37,7 @@ _VERSION: Final = 1
 """Of the notes. It is beside the position, where older workers ignore it."""
 _BYTES: Final = 1024 * 1024
 """A request has changes of about this size at most, or a single one."""
+_DIFFERS: Final = "a request was repeated with other changes, so some may be missing or come twice"
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,15 +48,6 @@ class _End:
     gtid: str | None
     changes: int
     """How many of the gathered changes come before it."""
-
-
-class _Change(NamedTuple):
-    """Size and checksum leave out what depends on the server and the time, so they are the same in a repeat."""
-
-    text: bytes
-    size: int
-    checksum: int
-    table: TableName
 
 
 class WebhookSink(RecordSink):
@@ -75,7 +63,7 @@ class WebhookSink(RecordSink):
         self._rows = webhook.rows
         self._client = WebhookClient(webhook)
         self._notes = context.notes
-        self._changes: list[_Change] = []
+        self._changes: list[WebhookChange] = []
         """What was written and not sent."""
         self._size = 0
         self._has_new_notices = False
@@ -98,70 +86,36 @@ class WebhookSink(RecordSink):
         self.checkpoint = _checkpoint(stored)
         self._reached = _End(self.checkpoint, None, 0)
         self.ends_with = stored.get("ends_with")
-        self._sent: int = stored.get("sent", time.time_ns() // 1_000_000)
-        """The largest number that a request may have had. The time makes sure that numbers grow even if a task is
-        deleted and created again."""
-        self._first: int = stored.get("first", self._sent + 1)
-        """The number of the first request after the position that is noted."""
-        self._next = self._first
         self._notices = dict.fromkeys(map(tuple, stored.get("notices", ())))
         """The table, the column and the cause of each, in their order."""
-        self._left_out = {TableName(*name) for name in stored.get("left_out") or ()}
-        """The tables that the task has copied, and that its settings have then left out."""
-        self._is_upgraded: bool = stored.get("upgraded", "position" in stored and stored.get("left_out") is None)
-        """Then it may have left out any other table, too: the first release has not stored its patterns."""
-        self._dropped: set[str] = set(stored.get("dropped", ()))
-        """Databases that the settings have left out before the task came to their DROP. That names no tables."""
+        self._left_out = LeftOutTables(stored)
         self._unfinished: TableName | None = TableName(*stored["unfinished"]) if stored.get("unfinished") else None
         """A table whose snapshot cannot be resumed, and of which rows were sent since the checkpoint."""
-        self._open_recovery(stored)
-
-    def _open_recovery(self, stored: Mapping[str, Any]) -> None:
-        """Prepare to repeat the last requests. The program passes over their numbers, whatever they have now."""
-        self._fingerprint = _make_fingerprint(self._settings, self._rows)
         self._before = self._last_selection()
-        self._split = {TableName(*name) for name in stored.get("split") or ()} if self.is_recovering else set()
-        """The tables of the requests since the checkpoint, if those are parts of a transaction."""
-        # The first release has not stored this.
-        self._repeats_whole = self.is_recovering and stored.get("split") == []
-        self._checksums: dict[str, int] = {}
-        """For each table, of its changes since the checkpoint and the numbers of their requests."""
-        self._expected: dict[str, int] | None = stored.get("checksums") if self.is_recovering else None
-        """Those of the previous run, until this one has repeated its last request."""
-        if self._split and stored["fingerprint"] != self._fingerprint:
-            for name in sorted(self._split):
-                self.note_unlogged(
-                    name, "the settings were changed within a transaction, so its first changes come twice"
-                )
+        self._requests = Requests(stored, _make_fingerprint(self._settings, self._rows), time.time_ns() // 1_000_000)
+        if self._requests.unrepeatable:
+            cause = "the settings were changed within a transaction, so its first changes come twice"
+            for name in self._requests.unrepeatable:
+                self.note_unlogged(name, cause)
             self._forget_requests()
 
     def start(self, position: Position, *, is_new: bool) -> None:
         super().start(position, is_new=is_new)
         if (name := self._unfinished) in self._snapshot.pending:
             self.note_gap(name, f"the snapshot of {name} was interrupted, and cannot be resumed", position)
-        before, selection = self._before, self._selection
-        if before == selection:
-            return
-        # The program also has rows of the tables that the source has lost since the checkpoint.
-        since = position if position.server == self._source.server.identity else Position("", 0, "")
-        later = LaterTables(self._source)
-        names = *self._source.tables(before), *filter(before.has, later.list_removed(since))
-        self._left_out.update(name for name in names if not selection.has(name))
-        for database in sorted(filter(selection.has_database, self._dropped)):
-            self._dropped.remove(database)
-            self._note_dropped_database(database)
-        dropped = filter(before.has_database, later.list_dropped_databases(since))
-        self._dropped.update(database for database in dropped if not selection.has_database(database))
+        if self._before != self._selection:
+            for database in self._left_out.follow(self._source, self._before, self._selection, position):
+                self._note_dropped_database(database)
 
     def _list_copied(self) -> list[TableName]:
-        return sorted(self._left_out)
+        return sorted(self._left_out.tables)
 
     def _was_copied(self, name: TableName) -> bool:
-        return self._is_upgraded or name in self._left_out
+        return self._left_out.may_have(name)
 
     def wants_rows(self, name: TableName) -> bool:
         # A table that is newly included would go into the request that is repeated.
-        return super().wants_rows(name) and not (self._repeats_whole and not self._before.has(name))
+        return super().wants_rows(name) and not (self._requests.repeats_whole and not self._before.has(name))
 
     def list_targets(self, database: str) -> list[TableName]:
         return [TableName(database, "*")]
@@ -194,11 +148,11 @@ class WebhookSink(RecordSink):
         for key, value, _ in records:
             if value is None:
                 continue
-            if self.is_full and not self._repeats_whole:
+            if self.is_full and not self._requests.repeats_whole:
                 self._send_part(gtid)
             change = start + (key or b"null") + b"," + value[1:]
             size = value.rindex(b',"source":{')
-            self._changes.append(_Change(change, size, zlib.crc32(value[:size]), table))
+            self._changes.append(WebhookChange(change, size, zlib.crc32(value[:size]), table))
             self._size += size
 
     def write_snapshot(self, name: TableName, table: Table, rows: list[tuple[Any, ...]], position: Position) -> None:
@@ -217,7 +171,7 @@ class WebhookSink(RecordSink):
         if has_changes:
             self._send(len(self._changes), self._reached.gtid)
         if self._reached.gtid is not None:
-            self._compare_repeat()
+            self._note_doubt(self._requests.compare_repeat(), _DIFFERS)
         self._pass(now=not has_changes or self._unfinished is not None)
         # Programs from before `truncates` existed have never had a request without changes.
         if self._notices and self._settings.truncates:
@@ -233,19 +187,8 @@ class WebhookSink(RecordSink):
         self._note(now=now)
 
     def _forget_requests(self) -> None:
-        """What follows the checkpoint gets new numbers."""
-        self._first = self._next = self._sent + 1
-        self.ends_with, self._split, self._repeats_whole = None, set(), False
-        self._checksums, self._expected = {}, None
-
-    def _compare_repeat(self) -> None:
-        """The program passes over repeated requests. So what differs in them is missing, or comes again later."""
-        expected, self._expected = self._expected, None
-        if expected is not None:
-            differing = {table for table, _ in expected.items() ^ self._checksums.items()}
-            self._note_doubt(
-                differing, "a request was repeated with other changes, so some may be missing or come twice"
-            )
+        self._requests.forget()
+        self.ends_with = None
 
     def _note_doubt(self, tables: Iterable[str], cause: str) -> None:
         """Leaves out the tables whose notice has a more exact cause, as after a skip."""
@@ -262,27 +205,14 @@ class WebhookSink(RecordSink):
             self._send(len(self._changes), gtid, is_part=True)
 
     def _send(self, count: int, gtid: str | None, *, is_part: bool = False) -> None:
-        """Send the first changes: of transactions up to ``gtid``, or of the snapshot.
-
-        Rows of the snapshot may be others when they are read again, so they never get the same number.
-        """
-        number = self._next if gtid is not None else self._sent + 1
-        is_repeated = number <= self._sent
-        self.ends_with = gtid
-        self._sent = max(self._sent, number)
+        """Send the first changes: of transactions up to ``gtid``, or of the snapshot."""
         changes, self._changes = self._changes[:count], self._changes[count:]
         self._size = sum(change.size for change in self._changes)
-        if gtid is not None:
-            if is_part or self._split:
-                self._split.update(change.table for change in changes)
-            self._add_checksums(changes, number)
-            if is_repeated and is_part and self._expected is None:
-                # The first release has stored no checksums, and has cut transactions in other places.
-                self._expected = {}
-            if number == self._sent:
-                self._compare_repeat()
+        request = self._requests.add_unrepeatable() if gtid is None else self._requests.add(changes, is_part=is_part)
+        self.ends_with = gtid
+        self._note_doubt(request.differing, _DIFFERS)
         self._note(now=True)
-        head: dict[str, object] = {"task": self._task, "number": number}
+        head: dict[str, object] = {"task": self._task, "number": request.number}
         if self._notices:
             head["notices"] = [
                 {"table": table, "column": column or None, "cause": cause} for table, column, cause in self._notices
@@ -290,30 +220,22 @@ class WebhookSink(RecordSink):
         start = json.dumps(head, ensure_ascii=False)[:-1].encode()
         body = start + b',"changes":[' + b",".join(change.text for change in changes) + b"]}"
         try:
-            self._client.post(body, f"{self._task}-{number}")
+            self._client.post(body, f"{self._task}-{request.number}")
         except RefusedError as error:
             if not count:
                 raise ReplicationError(f"{error}. It must take a request that has only notices") from error
-            may_be_taken = is_repeated or error.is_retry
-            if number == self._first and (error.may_be_for_changes or not may_be_taken):
+            may_be_taken = request.is_repeated or error.is_retry
+            if request.is_first and (error.may_be_for_changes or not may_be_taken):
                 # The changes come in other requests, to find the transaction that is refused.
                 if may_be_taken:
                     cause = "a request was refused when it was repeated, so its changes may come twice"
-                    self._note_doubt([*self._checksums, *(self._expected or ())], cause)
+                    self._note_doubt(self._requests.tables, cause)
                 self._forget_requests()
                 self._note(now=True)
             raise
-        self._next = number + 1
-        if not is_repeated:
+        if not request.is_repeated:
             # The program passes over a number that it has had, also if the notices are new.
             self._notices.clear()
-
-    def _add_checksums(self, changes: list[_Change], number: int) -> None:
-        by_table: dict[TableName, list[int]] = {}
-        for change in changes:
-            by_table.setdefault(change.table, [number]).append(change.checksum)
-        for table, values in by_table.items():
-            self._checksums[str(table)] = zlib.crc32(json.dumps(values).encode(), self._checksums.get(str(table), 0))
 
     def _note(self, *, now: bool) -> None:
         """Tell the next runner how to continue."""
@@ -328,17 +250,10 @@ class WebhookSink(RecordSink):
             "patterns": checkpoint.patterns,
             "where": checkpoint.where,
             "temporary": checkpoint.temporary,
-            "first": self._first if self.ends_with is not None else self._sent + 1,
-            "sent": self._sent,
-            "ends_with": self.ends_with,
-            "split": sorted(self._split),
-            "fingerprint": self._fingerprint,
-            "checksums": self._checksums if self._expected is None else self._expected,
             "unfinished": self._unfinished,
             "notices": list(self._notices),
-            "left_out": sorted(self._left_out),
-            "upgraded": self._is_upgraded,
-            "dropped": sorted(self._dropped),
+            **self._requests.to_json(self.ends_with),
+            **self._left_out.to_json(),
         }
         self._notes.write(json.dumps(content, ensure_ascii=False), now=now)
 

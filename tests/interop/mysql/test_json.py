@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import random
 from contextlib import closing
@@ -11,12 +12,13 @@ import pytest
 
 from corral.mysql.binlog.json_documents import MARK, TypedJson
 from corral.mysql.errors import ReplicationError
+from corral.mysql.schema.json_expressions import JsonWriter
 from corral.mysql.schema.selection import TableName
 from corral.mysql.settings import ConflictRule
 from corral.mysql.sinks.database.row_statements import RowWriter
 from corral.mysql.sinks.database.target import Target
 from corral.mysql.source.database import Source
-from corral.mysql.source.json_paths import ChunkReader
+from corral.mysql.source.json_paths import ChunkReader, Witness
 from corral.mysql.source.json_types import JsonTypes
 from corral.mysql.verify.comparison import compare
 from corral.mysql.verify.repair import Repair
@@ -172,7 +174,7 @@ def test_what_earlier_rows_teach_hides_no_type(pair, monkeypatch):
     values = ["1.5", "-1.5", "CAST(2 AS DECIMAL)", "DATE'2020-01-02'", "TIME'-100:00:00'", "NOW()", "_binary'x'", "2e0"]
     paths = ["$", "$.n", "$.f", "$.day", "$.at", "$.new", "$.list[0].a", "$.list[1][0]", "$.list[2]"]
     odd = [f"JSON_SET({usual}, '{path}', {value})" for path in paths for value in values]
-    keys = ["", "a.b", 'a"b', "a\\", "\n", "*", "ü", "2020-01-02", "n "]
+    keys = ["", "a.b", 'a"b', "a\\", "\n", "\x1f", "*", "ü", "2020-01-02", "n "]
     for value in ("1.5", "0.12345678901234567e0"):
         odd += [f"JSON_OBJECT('n', 1, _utf8mb4 X'{key.encode().hex()}', {value})" for key in keys]
     odd += [
@@ -223,6 +225,28 @@ def test_what_earlier_rows_teach_hides_no_type(pair, monkeypatch):
         check("id > 700")
         check("TRUE")
         assert not read_again
+
+
+def test_a_filter_sees_the_types_and_digits(pair):
+    source, target = pair
+    double = "0.9187219868413551e0"
+    values = ["DATE'2020-01-02'", "'2020-01-02'", "1.5", "1.5e0", double, f"_binary'{'x' * 99}'", "'\x1f'", "7"]
+    rows = ", ".join(f"({number}, JSON_ARRAY({value}))" for number, value in enumerate(values))
+    source.run("CREATE DATABASE sifted", "CREATE TABLE sifted.t (id INT PRIMARY KEY, d JSON)")
+    where = {"sifted.t": f"JSON_TYPE(d->'$[0]') IN ('DATE', 'DECIMAL', 'BLOB', 'INTEGER') OR d->'$[0]' = {double}"}
+    with Task(source, target, "sifted", include=("sifted",), where=where) as task:
+        task.catch_up()
+        source.run(f"INSERT INTO sifted.t VALUES {rows}, (99, NULL)")
+        task.catch_up()
+    assert target.run("SELECT id FROM sifted.t ORDER BY id") == ((0,), (2,), (4,), (5,), (7,))
+
+
+def test_statements_stay_small():
+    data = base64.b64encode(bytes(100_000)).decode()
+    assert len(JsonWriter((8, 4, 0))(TypedJson(f'[1, "{MARK}OPAQUE base64:type15:{data}"]'))) < 201_000
+    witness = Witness("d", shows_doubles=True, most_bytes=100_000)
+    witness.learn([json.dumps({"k" * 3000: [1] * 900})])
+    assert len(witness.expression) < 100_000
 
 
 def test_equal_values_are_told_apart(pair):

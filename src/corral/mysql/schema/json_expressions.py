@@ -22,6 +22,8 @@ _INEXACT_FRACTION: Final = re.compile(r"\.[0-9]++(?![^\s,\]}eE])(?:(?<=[0-9]0)|(
 _EXPONENT: Final = re.compile(r"e(?<=[0-9]e)[-+]?[0-9]++(?![^\s,\]}])")
 _MAX_REPLACED: Final = 20
 """Members of a document. With more, their paths cost more than they save."""
+_MAX_REPEATED_BYTES: Final = 10_000
+"""A replaced member stands in the statement twice, which must not take it over ``max_allowed_packet``."""
 _LONG_TIMES_SINCE: Final = (9, 6, 0)
 """The first version that is known to store all times in JSON as they are."""
 _KEEPS_TIMES: Final = "CAST(CAST(TIME'32:00:00' AS JSON) AS CHAR) LIKE '%32%'"
@@ -68,6 +70,8 @@ class JsonWriter:
         if not _find_inexact(document, "$", found) or len(found) > _MAX_REPLACED:
             return None
         changes = b"".join([b", %s, %s" % (_text(path), self._member(member)) for path, member in found])
+        if len(changes) > _MAX_REPEATED_BYTES:
+            return None
         return b"JSON_REPLACE(%s%s)" % (_text(text), changes) if found else _text(text)
 
     def _member(self, value: Any) -> bytes:

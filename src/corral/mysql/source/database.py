@@ -40,8 +40,8 @@ if TYPE_CHECKING:
 
 def _read_json(value: bytes) -> str:
     try:
-        # MySQL 5.7 does not escape the line breaks in a long binary value.
-        return value.replace(b"\n", b"\\n").decode()
+        # MySQL 5.7 does not escape the line breaks in a long binary value, and its early releases not U+001F.
+        return value.replace(b"\n", b"\\n").replace(b"\x1f", b"\\u001f").decode()
     except UnicodeDecodeError as error:
         shown = value[max(0, error.start - 40) : error.end + 40]
         raise ReplicationError(f"a JSON value is not UTF-8, at {shown!r}: correct it, and start the task") from error

@@ -35,6 +35,8 @@ _SAMPLE_CHARACTERS: Final = 20_000
 _PATHS_FOR_SUSPECT: Final = 10
 """The server looks for so many paths in the time in which it lists one member."""
 _MAX_PATHS: Final = 1000
+_MAX_SQL_BYTES: Final = 1_000_000
+"""Of all witnesses of a table. MySQL 5.7 takes statements of 4 MB by default."""
 _LEARNING_SHARE: Final = 0.01
 """Of a chunk's rows. To read fewer again costs less than more paths would."""
 _MAX_SHARE: Final = 0.25
@@ -67,10 +69,11 @@ def _suspects(value: Any, path: str) -> Iterator[tuple[str, bool]]:
 class Witness:
     """The members of a JSON column that are known to be what their text says."""
 
-    def __init__(self, column: str, *, shows_doubles: bool) -> None:
-        """Without ``shows_doubles`` the server shows 2.0 as 2."""
+    def __init__(self, column: str, *, shows_doubles: bool, most_bytes: int) -> None:
+        """Without ``shows_doubles`` the server shows 2.0 as 2. ``most_bytes`` limits the SQL."""
         self._column = quoted(column)
         self._shows_doubles = shows_doubles
+        self._most_bytes = most_bytes
         self._members: dict[tuple[str, bool], str] = {}
         """SQL for each. No two can give the same member, which would make up for one with a type."""
 
@@ -91,7 +94,9 @@ class Witness:
         new = {(_WRAPPING.sub("", path), is_string): path for path, is_string in dict.fromkeys(found)}
         most = min(_MAX_PATHS, _PATHS_FOR_SUSPECT * (1 + len(found) // max(sampled, 1)))
         if len(new.keys() | self._members.keys()) <= most:
-            self._members = {key: self._member(path, is_string=key[1]) for key, path in new.items()} | self._members
+            members = {key: self._member(path, is_string=key[1]) for key, path in new.items()} | self._members
+            if sum(map(len, members.values())) <= self._most_bytes:
+                self._members = members
 
     def forget(self) -> None:
         """Begin again without paths."""
@@ -127,8 +132,9 @@ class ChunkReader:
     def __init__(self, reader: TableReader, types: JsonTypes) -> None:
         self._reader = reader
         self._types = types
+        most_bytes = _MAX_SQL_BYTES // len(types.columns)
         self._witnesses = {
-            index: Witness(str(column.name), shows_doubles=bool(types.expressions))
+            index: Witness(str(column.name), shows_doubles=bool(types.expressions), most_bytes=most_bytes)
             for index, column in enumerate(reader.table.columns)
             if column.name in types.columns
         }

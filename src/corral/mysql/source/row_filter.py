@@ -6,12 +6,14 @@ collations. A row that enters the filter by an update is inserted, and one that 
 
 from __future__ import annotations
 
+import re
 from contextlib import contextmanager
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
 
+from corral.mysql.binlog.json_documents import MARK, TypedJson, unmarked
 from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import ReplicationError
@@ -36,13 +38,15 @@ _UNSTABLE_WORDS: Final = frozenset(
     | {"LOCALTIMESTAMP", "UTC_DATE", "UTC_TIME", "UTC_TIMESTAMP"}
 )
 _UNSTABLE_CALLS: Final = frozenset({"NOW", "SYSDATE", "CURDATE", "CURTIME", "RAND", "UUID", "UUID_SHORT"})
-_CASTS: Final = {Kind.DATE: "DATE", Kind.TIME: "TIME({})", Kind.DATETIME: "DATETIME({})", Kind.JSON: "JSON"}
+_CASTS: Final = {Kind.DATE: "DATE", Kind.TIME: "TIME({})", Kind.DATETIME: "DATETIME({})"}
 _ROWS_PER_QUERY: Final = 200
 _BYTES_PER_QUERY: Final = 256 * 1024
 _SAMPLED_ROWS: Final = 200
 _CACHED_ROWS: Final = 10_000
 _CACHED_BYTES: Final = 256
 """Longer values are asked for again."""
+_CHANGED_BY_UNION: Final = re.compile(rf"{MARK}|[0-9][.e]|\\u001f")
+"""In a UNION, MySQL 5.7 parses JSON again from its text. That loses types and digits, and can fail at U+001F."""
 _PASSING: Final = (1053, 1317, 1927, 2006, 2013)
 """The errors of a server that stops or has ended the connection."""
 
@@ -77,6 +81,7 @@ class RowFilter:
         self._indexes = [index for index, column in enumerate(table.columns) if str(column.name).lower() in used]
         self._writers = [self._writer(table.columns[index]) for index in self._indexes]
         self._labels = [f" AS {quoted(str(table.columns[index].name))}".encode() for index in self._indexes]
+        self._documents = [at for at, index in enumerate(self._indexes) if table.columns[index].kind is Kind.JSON]
         self._known: dict[Row, bool] = {}
 
     def select(self, rows: Sequence[Row]) -> list[Row]:
@@ -124,6 +129,9 @@ class RowFilter:
 
     def _test(self, rows: Sequence[Row]) -> list[bool]:
         keys = [tuple([row[index] for index in self._indexes]) for row in rows]
+        if self._documents:
+            # A date is not the string that has the same text.
+            keys = [tuple([each.marked if isinstance(each, TypedJson) else each for each in key]) for key in keys]
         if len(self._known) > _CACHED_ROWS:
             self._known.clear()
         long: list[Row] = []
@@ -131,7 +139,7 @@ class RowFilter:
         size = 0
         for key in dict.fromkeys(key for key in keys if key not in self._known):
             batch[key] = text = self._literals(key)
-            size += len(text)
+            size += len(text) + len(self._condition) * self._is_apart(key)
             long += [key] if len(text) > _CACHED_BYTES else []
             if len(batch) >= _ROWS_PER_QUERY or size > _BYTES_PER_QUERY:
                 self._ask(batch)
@@ -151,12 +159,22 @@ class RowFilter:
             for value, write, label in zip(values, self._writers, self._labels, strict=True)
         )
 
+    def _is_apart(self, values: Row) -> bool:
+        """Whether a row needs a derived table of its own, which is slower."""
+        return self._source.server.number < (8,) and any(
+            isinstance(values[at], str) and _CHANGED_BY_UNION.search(values[at]) for at in self._documents
+        )
+
     def _ask(self, batch: dict[Row, bytes]) -> None:
-        rows = b" UNION ALL ".join(b"SELECT %d AS `#`%s" % pair for pair in enumerate(batch.values()))
+        apart: list[bytes] = []
+        together: list[bytes] = []
+        for number, (key, text) in enumerate(batch.items()):
+            (apart if self._is_apart(key) else together).append(b"SELECT %d AS `#`%s" % (number, text))
         # The limit keeps MySQL from pushing the condition down into each row, which it does by parsing it again.
-        rows += b" LIMIT %d" % len(batch)
+        tables = [*apart, b"%s LIMIT %d" % (b" UNION ALL ".join(together), len(batch))] if together else apart
+        selects = (b"SELECT `#` FROM (%s) AS `#` WHERE %s" % (each, self._condition.encode()) for each in tables)
         with self._naming_errors():
-            found = self._source.query(b"SELECT `#` FROM (%s) AS `#` WHERE %s" % (rows, self._condition.encode()))
+            found = self._source.query(b" UNION ALL ".join(selects))
         passed = {int(number) for (number,) in found}
         self._known |= {key: number in passed for number, key in enumerate(batch)}
 
@@ -164,8 +182,10 @@ class RowFilter:
         """The function that writes a value with the type of its column. NULL needs the type, too."""
         if column.kind in (Kind.STRING, Kind.ENUM, Kind.SET):
             return self._text_writer(column)
-        is_json = column.kind is Kind.JSON
-        write = JsonWriter(self._source.server.number) if is_json else literal_writer(column.kind, None)
+        if column.kind is Kind.JSON:
+            write_json = JsonWriter(self._source.server.number)
+            return lambda value: b"CAST(%s AS JSON)" % write_json(value and unmarked(value))
+        write = literal_writer(column.kind, None)
         cast = _CASTS.get(Kind.DATETIME if column.kind is Kind.TIMESTAMP else column.kind)
         if cast is None:
             return write

@@ -232,13 +232,19 @@ def test_a_filter_sees_the_types_and_digits(pair):
     double = "0.9187219868413551e0"
     values = ["DATE'2020-01-02'", "'2020-01-02'", "1.5", "1.5e0", double, f"_binary'{'x' * 99}'", "'\x1f'", "7"]
     rows = ", ".join(f"({number}, JSON_ARRAY({value}))" for number, value in enumerate(values))
-    source.run("CREATE DATABASE sifted", "CREATE TABLE sifted.t (id INT PRIMARY KEY, d JSON)")
-    where = {"sifted.t": f"JSON_TYPE(d->'$[0]') IN ('DATE', 'DECIMAL', 'BLOB', 'INTEGER') OR d->'$[0]' = {double}"}
-    with Task(source, target, "sifted", include=("sifted",), where=where) as task:
+    source.run(
+        "CREATE DATABASE sifted",
+        "CREATE TABLE sifted.copied (id INT PRIMARY KEY, d JSON)",
+        "CREATE TABLE sifted.followed LIKE sifted.copied",
+        f"INSERT INTO sifted.copied VALUES {rows}, (99, NULL)",
+    )
+    where = {"sifted": f"JSON_TYPE(d->'$[0]') IN ('DATE', 'DECIMAL', 'BLOB', 'INTEGER') OR d->'$[0]' = {double}"}
+    with Task(source, target, "sifted", include=("sifted",), where=where, hidden=("sifted.copied.d",)) as task:
         task.catch_up()
-        source.run(f"INSERT INTO sifted.t VALUES {rows}, (99, NULL)")
+        source.run("INSERT INTO sifted.followed SELECT * FROM sifted.copied")
         task.catch_up()
-    assert target.run("SELECT id FROM sifted.t ORDER BY id") == ((0,), (2,), (4,), (5,), (7,))
+    for table in ("copied", "followed"):
+        assert target.run(f"SELECT id FROM sifted.{table} ORDER BY id") == ((0,), (2,), (4,), (5,), (7,))
 
 
 def test_statements_stay_small():

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from contextlib import contextmanager
+from functools import partial
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any, Final
 
@@ -23,6 +24,7 @@ from corral.mysql.schema.literals import literal_writer
 from corral.mysql.schema.statement_tokens import names_in, read_tokens
 from corral.mysql.servers import quoted, text_literal
 from corral.mysql.source.filter_types import check_column_uses
+from corral.mysql.source.json_types import JsonTypes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -109,12 +111,13 @@ class RowFilter:
 
         A second guard, for traits of a column that ``filter_types`` does not know.
         """
+        schema = self._source.cached_schema(self._name) if self._documents else None
+        read = reader.read_where if schema is None else partial(JsonTypes(self._source, schema).read_where, reader)
         with self._naming_errors():
             last = reader.read_key(None, _SAMPLED_ROWS) if reader.table.primary_key else None
             sample = "TRUE" if last is None else f"NOT ({reader.rest_after(last)})"
             inside, outside = (
-                reader.read_where(f"{sample} AND ({self._condition}){test} LIMIT {_SAMPLED_ROWS}")
-                for test in ("", " IS NOT TRUE")
+                read(f"{sample} AND ({self._condition}){test} LIMIT {_SAMPLED_ROWS}") for test in ("", " IS NOT TRUE")
             )
         return all(self._test(inside)) and not any(self._test(outside))
 

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any, Final
 import pymysql
 
 from corral.mysql.binlog.tables import Kind
+from corral.mysql.schema.statement_tokens import names_in
 from corral.mysql.source.json_paths import ChunkReader
 from corral.mysql.source.json_types import JsonTypes
 from corral.mysql.source.sorting import with_room_to_sort
@@ -244,10 +245,13 @@ class Snapshot:
         return SnapshotStep(name, end, TableState(Phase.DONE), definition, self._table(schema, reader), batches)
 
     def _json_types(self, schema: TableSchema) -> JsonTypes | None:
-        if not self.reads_json_types:
-            return None
-        hidden = self._selection.hidden_columns(schema.name, [column.name for column in schema.columns])
-        return JsonTypes(self._source, schema, is_quick=True, hidden=hidden)
+        names = [column.name for column in schema.columns]
+        unstored = self._selection.hidden_columns(schema.name, names) if self.reads_json_types else names
+        # A filter must see the types, as it does in the binlog.
+        filtered = names_in(self._selection.condition(schema.name))
+        without = [name for name in unstored if name.lower() not in filtered]
+        types = JsonTypes(self._source, schema, is_quick=True, hidden=without)
+        return types if types.columns else None
 
     def _is_chunked(self, schema: TableSchema) -> bool:
         # Chunks can repeat a row that the binlog had, which consumers recognise only by the key of its record.
@@ -265,7 +269,7 @@ class Snapshot:
             needs_values = self._for_records or self._selection.condition(schema.name)
             reader = self._source.reader(schema if needs_values else _as_text(schema), with_generated=self._for_records)
             types = self._json_types(schema)
-            typed = ChunkReader(reader, types) if types and types.columns else None
+            typed = ChunkReader(reader, types) if types else None
             self._reader = schema, reader, self._table(schema, reader), typed
         _, reader, table, typed = self._reader
         rest = self.pending[schema.name].rest

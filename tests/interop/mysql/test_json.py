@@ -11,10 +11,11 @@ from dataclasses import replace
 import pytest
 
 from corral.mysql.binlog.json_documents import MARK, TypedJson
-from corral.mysql.errors import ReplicationError
+from corral.mysql.errors import ConflictError, ReplicationError
 from corral.mysql.schema.json_expressions import JsonWriter
 from corral.mysql.schema.selection import TableName
 from corral.mysql.settings import ConflictRule
+from corral.mysql.sinks.database.batches import run_batch
 from corral.mysql.sinks.database.row_statements import RowWriter
 from corral.mysql.sinks.database.target import Target
 from corral.mysql.source.database import Source
@@ -317,6 +318,11 @@ def test_a_value_that_cannot_be_written_stops_the_task(pair):
         source.run("INSERT INTO tiny.t VALUES (1, 'a', JSON_ARRAY(b))")
         with pytest.raises(ReplicationError, match=r"tiny\.t\.d has a value inside JSON .* \(base64:type249:YQ==\)"):
             task.fail()
+
+
+def test_json_that_the_target_refuses_is_not_tried_again(pair):
+    with pair[1].connect() as connection, pytest.raises(ConflictError, match="AS JSON"):
+        run_batch(connection, [b"SELECT CAST('[' AS JSON)"])
 
 
 def test_large_values_are_copied_and_compared(pair):

@@ -109,8 +109,8 @@ class JsonTypes:
                 if len(self._paths) > _MAX_PATHS:
                     raise ReplicationError(
                         f"{self._schema.name}.{column} has numbers or dates at more than {_MAX_PATHS} paths, whose"
-                        " types MySQL 5.7 can tell only by a key: add a primary key, hide the column, or exclude the"
-                        " table"
+                        " types MySQL 5.7 can tell only by a key: add a primary key, exclude the table, or hide the"
+                        " column if `where` does not use it"
                     )
         # A path that a row lacks gives NULL, which is left out.
         types = ", ".join(f"CONCAT('{number} ', JSON_TYPE({value}))" for value, number in self._paths.items())

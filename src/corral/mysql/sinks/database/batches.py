@@ -30,6 +30,8 @@ BEGIN: Final = (b"BEGIN", b"SET SESSION wait_timeout = 40")
 COMMIT: Final = (b"COMMIT", b"SET SESSION wait_timeout = 86400")
 _CHANGED: Final = "the target would change a value"
 _TOO_LARGE: Final = 1153
+_DATA_EXCEPTION: Final = "22"
+"""The class of SQLSTATE."""
 _ENDS_TRANSACTION: Final = (1205, 1213)
 """A deadlock rolls the whole transaction back. So does a lock wait timeout with innodb_rollback_on_timeout."""
 _MAX_SUBQUERIES: Final = 100
@@ -131,7 +133,9 @@ def _lax_parts(statement: RowStatement | bytes, size: int) -> Iterator[RowStatem
 
 
 def _raise_explained(error: pymysql.DatabaseError, statement: bytes) -> NoReturn:
-    if isinstance(error, pymysql.IntegrityError | pymysql.DataError):
+    # PyMySQL knows only some errors about values, and its older versions no SQLSTATE. No other attempt would help.
+    is_of_value = str(getattr(error, "sqlstate", "")).startswith(_DATA_EXCEPTION)
+    if is_of_value or isinstance(error, pymysql.IntegrityError | pymysql.DataError):
         raise ConflictError(f"{error.args[1]}: {_shown(statement)}") from error
     if error.args[0] == COLLISION:
         raise CollisionError(_shown(statement)) from error

@@ -335,14 +335,42 @@ def test_a_refusal_does_not_prove_that_no_earlier_attempt_was_taken(
         assert is_told or list(receiver.rows["again.t"].values()) == [{"id": 1}]
 
 
-@pytest.mark.parametrize("truncates", [True, False])
-def test_an_interrupted_snapshot_of_a_table_without_a_key_does_not_add_rows(source: Database, truncates: bool) -> None:
+def test_a_skip_holds_if_the_repeated_request_fails_again(source: Database) -> None:
+    with receiving() as receiver:
+        task = make_task(source, receiver, "CREATE TABLE t (id INT PRIMARY KEY)")
+        with task:
+            catch_up(task, receiver)
+            receiver.faults = [500] * 4
+            source.run("INSERT INTO again.t VALUES (1)")
+            with pytest.raises(UnreachableError):
+                task.fail()
+        # As if the request had had both transactions.
+        ((gtids,),) = source.run("INSERT INTO again.t VALUES (2)", "SELECT @@GLOBAL.gtid_executed")
+        last = f"{gtids.partition(':')[0]}:{gtids.rpartition('-')[2]}"
+        task.notes.stored = json.dumps(json.loads(task.notes.stored) | {"ends_with": last})
+        receiver.faults = [500] * 4
+        with task.skipping(), pytest.raises(UnreachableError):
+            task.fail()
+        with task:
+            catch_up(task, receiver)
+        assert set(receiver.rows["again.t"]) == {2}
+        assert {(table, "task skip" in cause) for table, cause in receiver.notices} == {("again.t", True)}
+
+
+@pytest.mark.parametrize(
+    ("truncates", "lacked_by_release"), [(True, ()), (False, ()), (False, ("unfinished", "patterns"))]
+)
+def test_an_interrupted_snapshot_of_a_table_without_a_key_does_not_add_rows(
+    source: Database, truncates: bool, lacked_by_release: tuple[str, ...]
+) -> None:
     with receiving() as receiver:
         task = make_task(source, receiver, "CREATE TABLE t (id INT)", "INSERT INTO t VALUES (1), (2), (3)")
         task.settings = replace(task.settings, truncates=truncates)
         receiver.faults = [None] * 4
         with task, pytest.raises(UnreachableError):
             task.fail()
+        stored = json.loads(task.notes.stored)
+        task.notes.stored = json.dumps({key: stored[key] for key in stored.keys() - lacked_by_release})
         source.run("DELETE FROM again.t WHERE id = 1")
         with task:
             catch_up(task, receiver)

@@ -67,6 +67,7 @@ class WebhookSink(RecordSink):
         """What was written and not sent."""
         self._size = 0
         self._has_new_notices = False
+        self._has_skipped = False
 
     @staticmethod
     def check(settings: TaskSettings, tables: list[TableName]) -> Iterator[Finding]:  # noqa: ARG004
@@ -101,8 +102,11 @@ class WebhookSink(RecordSink):
 
     def start(self, position: Position, *, is_new: bool) -> None:
         super().start(position, is_new=is_new)
-        if (name := self._unfinished) in self._snapshot.pending:
-            self.note_gap(name, f"the snapshot of {name} was interrupted, and cannot be resumed", position)
+        # The first release has not stored which one it had begun, and has also sent the changes of those that waited.
+        is_upgraded = self.checkpoint.position is not None and self.checkpoint.patterns is None
+        for name in list(self._snapshot.pending):
+            if name == self._unfinished or (is_upgraded and self._snapshot.covers(name)):
+                self.note_gap(name, f"the snapshot of {name} was interrupted, and cannot be resumed", position)
         if self._before != self._selection:
             for database in self._left_out.follow(self._source, self._before, self._selection, position):
                 self._note_dropped_database(database)
@@ -131,6 +135,10 @@ class WebhookSink(RecordSink):
             self.note_unlogged(self._selection.target(name), cause)
         else:
             super().note_gap(name, cause, position)
+
+    def note_skipped(self, name: TableName) -> None:
+        super().note_skipped(name)
+        self._has_skipped = True
 
     @property
     def has_changes(self) -> bool:
@@ -162,8 +170,9 @@ class WebhookSink(RecordSink):
 
     def reach(self, checkpoint: Checkpoint, gtid: str | None) -> None:
         self._reached = _End(checkpoint, gtid, len(self._changes))
-        if not self._changes and not self.is_recovering:
-            # A repeat from an earlier one would lack the changes of tables that were still pending there.
+        if not self._changes and (self._has_skipped or not self.is_recovering):
+            # A repeat from an earlier one would lack the changes of tables that were still pending there, and would
+            # bring back a skipped transaction.
             self.checkpoint = checkpoint
 
     def commit(self) -> None:

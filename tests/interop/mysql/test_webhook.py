@@ -400,7 +400,7 @@ def test_a_table_that_was_empty_in_its_snapshot_is_not_read_again(
 
 
 def test_a_new_key_does_not_wait_for_the_next_change(source: Database) -> None:
-    """After a restart, the task would not know the old key."""
+    """After a restart, a task with many tables would not know the old key."""
     with receiving() as receiver:
         task = make_task(source, receiver, "CREATE TABLE t (id INT PRIMARY KEY, v INT NOT NULL) SELECT 1 AS id, 1 AS v")
         with task:
@@ -408,6 +408,21 @@ def test_a_new_key_does_not_wait_for_the_next_change(source: Database) -> None:
             source.run("ALTER TABLE again.t DROP PRIMARY KEY, ADD PRIMARY KEY (id, v)")
             catch_up(task, receiver)
         assert any("t" in operations for _, operations in receiver.requests)
+
+
+@pytest.mark.parametrize(("column", "is_harmless"), [("v VARCHAR(9)", True), ("v INT", False)])
+def test_an_alter_table_is_judged_by_the_types_from_before_a_restart(
+    source: Database, column: str, is_harmless: bool
+) -> None:
+    with receiving() as receiver:
+        task = make_task(source, receiver, "CREATE TABLE t (id INT, v VARCHAR(5)) SELECT 1 AS id, '01' AS v")
+        with task:
+            catch_up(task, receiver)
+        source.run(f"ALTER TABLE again.t MODIFY {column}")
+        with task:
+            catch_up(task, receiver)
+        assert receiver.notices == []
+        assert any("t" in operations for _, operations in receiver.requests) != is_harmless
 
 
 @pytest.mark.parametrize("cause", ["", "other changes", "release"])

@@ -52,7 +52,7 @@ class RecordSink(Sink):
     """Turns rows into records. A subclass adds what is abstract here and in :class:`Sink`."""
 
     keeps_types = False
-    """Whether the next run gets what :meth:`store_types` is given."""
+    """Whether the next run always gets what :meth:`store_types` is given."""
 
     def __init__(self, context: SinkContext) -> None:
         super().__init__(context)

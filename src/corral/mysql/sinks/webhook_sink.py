@@ -19,6 +19,7 @@ from corral.mysql.findings import Finding
 from corral.mysql.schema.selection import TableName
 from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.sinks.left_out_tables import LeftOutTables
+from corral.mysql.sinks.packed_types import pack_types, unpack_types
 from corral.mysql.sinks.records import RecordSink, tables_from_json, tables_to_json
 from corral.mysql.sinks.webhook import RefusedError, WebhookClient
 from corral.mysql.sinks.webhook_requests import Requests, WebhookChange
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
     from corral.mysql.settings import TaskSettings
     from corral.mysql.sinks.base import SinkContext
     from corral.mysql.sinks.change_records import Record
+    from corral.mysql.sinks.records import SentTypes
 
 _VERSION: Final = 1
 """Of the notes. It is beside the position, where older workers ignore it."""
@@ -48,6 +50,8 @@ class _End:
     gtid: str | None
     changes: int
     """How many of the gathered changes come before it."""
+    types: str
+    """The packed column types there. A repeat must judge an ALTER TABLE by the same ones."""
 
 
 class WebhookSink(RecordSink):
@@ -67,6 +71,7 @@ class WebhookSink(RecordSink):
         """What was written and not sent."""
         self._size = 0
         self._has_new_notices = False
+        self._has_new_types = False
         self._has_skipped = False
 
     @staticmethod
@@ -85,7 +90,9 @@ class WebhookSink(RecordSink):
         stored: dict[str, Any] = json.loads(self._notes.read() or "{}")
         check_version(stored.get("version", 1), _VERSION, "the checkpoint of the webhook")
         self.checkpoint = _checkpoint(stored)
-        self._reached = _End(self.checkpoint, None, 0)
+        self._checkpoint_types: str = stored.get("types", "")
+        self._sent_types = unpack_types(self._checkpoint_types)
+        self._reached = _End(self.checkpoint, None, 0, self._checkpoint_types)
         self.ends_with = stored.get("ends_with")
         self._notices = dict.fromkeys(map(tuple, stored.get("notices", ())))
         """The table, the column and the cause of each, in their order."""
@@ -120,6 +127,9 @@ class WebhookSink(RecordSink):
     def wants_rows(self, name: TableName) -> bool:
         # A table that is newly included would go into the request that is repeated.
         return super().wants_rows(name) and not (self._requests.repeats_whole and not self._before.has(name))
+
+    def store_types(self, name: TableName, types: SentTypes) -> None:
+        self._has_new_types = True
 
     def list_targets(self, database: str) -> list[TableName]:
         return [TableName(database, "*")]
@@ -169,11 +179,12 @@ class WebhookSink(RecordSink):
         super().write_snapshot(name, table, rows, position)
 
     def reach(self, checkpoint: Checkpoint, gtid: str | None) -> None:
-        self._reached = _End(checkpoint, gtid, len(self._changes))
+        types = pack_types(self._sent_types) if self._has_new_types else self._reached.types
+        self._reached, self._has_new_types = _End(checkpoint, gtid, len(self._changes), types), False
         if not self._changes and (self._has_skipped or not self.is_recovering):
             # A repeat from an earlier one would lack the changes of tables that were still pending there, and would
             # bring back a skipped transaction.
-            self.checkpoint = checkpoint
+            self.checkpoint, self._checkpoint_types = checkpoint, types
 
     def commit(self) -> None:
         has_changes, self._has_new_notices = bool(self._changes), False
@@ -189,7 +200,7 @@ class WebhookSink(RecordSink):
 
     def _pass(self, *, now: bool = False) -> None:
         """Everything up to the end that was reached has been taken."""
-        self.checkpoint = self._reached.checkpoint
+        self.checkpoint, self._checkpoint_types = self._reached.checkpoint, self._reached.types
         self._reached, self._unfinished = replace(self._reached, changes=0), None
         self._forget_requests()
         # If this is lost, the next runner sends the last request once more.
@@ -259,6 +270,7 @@ class WebhookSink(RecordSink):
             "patterns": checkpoint.patterns,
             "where": checkpoint.where,
             "temporary": checkpoint.temporary,
+            "types": self._checkpoint_types,
             "unfinished": self._unfinished,
             "notices": list(self._notices),
             **self._requests.to_json(self.ends_with),

@@ -36,7 +36,6 @@ RULES: Final = {
     "cluster status": (Rule("--bootstrap-server", excludes="TARGET"), Rule(_SSH, needs="TARGET")),
     "console": (Rule("--role", needs="--new-user"),),
     "doctor": (Rule("--bootstrap-server --zookeeper", excludes="TARGET"), Rule("--zookeeper", excludes="-b")),
-    "move cutover": (Rule("--force", needs="--back"),),
     "replicator monitor": (
         Rule("--mail-from", needs="--mail-to --mail-server"),
         Rule("--metrics-address", needs="--metrics-port"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.group_offsets import Group
     from corral.move.state import Loss
+
+log = logging.getLogger("corral.move")
 
 
 class NotYetError(Exception):
@@ -67,7 +70,8 @@ class Cutover:
     def prepare(self, name: str, *, force: bool) -> tuple[Group, list[Step]]:
         """Find out where a group goes on. Nothing is changed.
 
-        ``force`` is for a group that returns although it has not read records which only the new cluster has.
+        ``force`` is for a group that moves although it has not, or may not have, read records that only the new cluster
+        has.
 
         Raises NotYetError, MoveError, ClientError.
         """
@@ -128,7 +132,7 @@ class Cutover:
                 or self._step(name, partition, offset, ends[partition], *maps, is_created=partition in created)
             )
         writable = {name for name, topic in entered.items() if not topic.all_settings.get(COPIED_BY)}
-        return group, self._before_own(steps, forth, back, writable)
+        return group, self._before_own(steps, forth, back, writable, force=force)
 
     def _before_own(
         self,
@@ -136,8 +140,13 @@ class Cutover:
         forth: Mapping[TopicPartition, OffsetMap],
         back: Mapping[TopicPartition, OffsetMap],
         topics: Container[str],
+        *,
+        force: bool,
     ) -> list[Step]:
-        """The steps, but none past own records of these topics that have the offsets of the original's last markers."""
+        """The steps, but none past own records of these topics that have the offsets of the original's last markers.
+
+        Raises MoveError if such records cannot be told from copies, unless it is forced.
+        """
         passed = {}
         for step in steps:
             spans = forth.get(step.partition, OffsetMap()).kept_spans()
@@ -145,7 +154,11 @@ class Cutover:
                 # The group has read those that were copied back, or its step ends before them.
                 copied_back = back.get(step.partition, OffsetMap()).copied_until
                 passed[step.partition] = range(copied_back, min(step.after, spans[-1].stop))
-        own = find_covered(self.leaving, self.entering, passed)
+        own, doubts = find_covered(self.leaving, self.entering, passed)
+        if doubts and not force:
+            raise MoveError("; ".join([*map(str, doubts), "to move the group past them, repeat this with --force"]))
+        for doubt in doubts:
+            log.warning("%s", doubt)
         return [step._replace(after=own.get(step.partition, step.after)) for step in steps]
 
     def _find_covered_here(
@@ -161,7 +174,8 @@ class Cutover:
             for each, start in starts.items()
             if each.topic in topics and each in ends and (spans := back.get(each, OffsetMap()).kept_spans())
         }
-        return find_covered(self.entering, self.leaving, offsets, or_doubtful=True)
+        own, doubts = find_covered(self.entering, self.leaving, offsets)
+        return own.keys() | {doubt.partition for doubt in doubts}
 
     def _read_created(self, forth: Mapping[TopicPartition, OffsetMap]) -> Container[TopicPartition]:
         """The partitions that the move has created in the entered cluster, and that others could write to first."""

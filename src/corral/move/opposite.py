@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from typing import TYPE_CHECKING
 
 from corral.move.checkpoints.bindings import find_conflicts
@@ -21,8 +20,6 @@ if TYPE_CHECKING:
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.checkpoints.ranges import OffsetMap
     from corral.move.inventory import Topic
-
-log = logging.getLogger("corral.move")
 
 
 async def _fetch_opposite(
@@ -113,33 +110,28 @@ def read_opposite(source: ClientProperties, target: ClientProperties) -> dict[To
 
 
 def find_covered(
-    source: ClientProperties,
-    target: ClientProperties,
-    offsets: Mapping[TopicPartition, range],
-    *,
-    or_doubtful: bool = False,
-) -> dict[TopicPartition, int]:
+    source: ClientProperties, target: ClientProperties, offsets: Mapping[TopicPartition, range]
+) -> tuple[dict[TopicPartition, int], list[Loss]]:
     """Where the target's own records begin among these offsets, which the checkpoints of a move take for copies.
 
-    There are such records only if the first release has promoted the topic. ``or_doubtful``: records that may be own
-    ones count, instead of causing a warning. Raises ClientError, MoveError.
+    There are such records only if the first release has promoted the topic. The second result names the partitions in
+    which earlier ones of these offsets may have own records. Raises ClientError, MoveError.
     """
     offsets = {each: span for each, span in offsets.items() if span}
 
-    async def find(here: MoveClient) -> dict[TopicPartition, int]:
+    async def find(here: MoveClient) -> tuple[dict[TopicPartition, int], list[Loss]]:
         async with MoveClient(source) as there:
             loop_prevention = LoopPrevention(here, there, (await there.metadata()).cluster_id)
             ends = await fetch_copied_ends(here, there, {topic for topic, _ in offsets}, {})
-            found = {}
-            for each in ends.keys() & offsets.keys():
-                start, doubtful = ends[each]
-                if doubtful and or_doubtful:
-                    start = doubtful.start
-                elif doubtful:
-                    log.warning("%s", Loss(each, doubtful, DOUBT))
-                rest = range(max(start, offsets[each].start), offsets[each].stop)
+            found, doubts = {}, []
+            for each in sorted(ends.keys() & offsets.keys()):
+                (start, doubtful), asked = ends[each], offsets[each]
+                unproven = range(max(doubtful.start, asked.start), min(doubtful.stop, asked.stop))
+                if await find_uncopied(target, loop_prevention, each, unproven) is not None:
+                    doubts.append(Loss(each, doubtful, DOUBT))
+                rest = range(max(start, asked.start), asked.stop)
                 if (own := await find_uncopied(target, loop_prevention, each, rest)) is not None:
                     found[each] = own
-            return found
+            return found, doubts
 
-    return with_client(target, find) if offsets else {}
+    return with_client(target, find) if offsets else ({}, [])

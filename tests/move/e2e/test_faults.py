@@ -849,6 +849,11 @@ def test_own_records_come_back_although_the_old_topic_has_deleted_its_offsets(br
     target.create_topic(replaced, retention_ms=-1)
     for topic in (idle, replaced):
         write(target, topic, "abcd")
+    for offset in (0, 3):
+        create_group(source, "classic", f"{unknown}{offset}", (unknown, 0), offset)
+    assert "from 0 to 0" in move(brokers, "bygone", "cutover", f"{unknown}0")
+    assert "offsets 0 to 2 count as copies" in move(brokers, "bygone", "cutover", f"{unknown}3", status=1)
+    assert "from 3 to 3" in move(brokers, "bygone", "cutover", f"{unknown}3", "--force")
     create_group(target, "classic", unknown, (unknown, 0), 2)
     back = "cutover", unknown, "--back", "--dry-run"
     assert "has not read all records" in move(brokers, "bygone", *back, status=1)

@@ -31,7 +31,12 @@ _AGAIN_S: Final = 0.2
     metavar="SECONDS",
     help="Wait for the last consumer of each group to leave, and for the last records to be copied.",
 )
-@click.option("--force", is_flag=True, help="With --back: leave records behind that only the new cluster has.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="With --back: leave records behind that only the new cluster has. Otherwise: pass over records that cannot be"
+    " told from copies after an earlier release's promote.",
+)
 @dry_run_option
 @two_clusters
 def cutover(

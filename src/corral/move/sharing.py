@@ -3,6 +3,9 @@
 Each worker registers below ``/corral_move/NAME/workers``. All compute the same division from that list. A worker
 locks a slot before it copies, so that it waits until the one before has ended its transaction. The locks are only for
 order: a worker that lost its session without noticing is refused by the target, because a slot has one producer.
+
+Moves into different clusters can have the same name, as a move and its move back do. So a registration has the id of
+the target, and each target has its own locks. Workers of the first release register without an id.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ import os
 import socket
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Final, Protocol, Self
+from urllib.parse import quote
 
 from corral.client import CREATOR, OPEN
 from corral.recipes import Lock, Members, Registration
@@ -56,7 +60,9 @@ class Alone:
 class Shared:
     """One of several workers. Use it with ``async with``."""
 
-    def __init__(self, zk: Client, move: str, changed: Callable[[], None], *, is_private: bool = False) -> None:
+    def __init__(
+        self, zk: Client, move: str, target_id: str | None, changed: Callable[[], None], *, is_private: bool = False
+    ) -> None:
         """``changed`` is called when other slots may belong to this worker.
 
         ``is_private``: only clients with the identity of ``zk`` get access to the znodes that it creates.
@@ -65,8 +71,9 @@ class Shared:
         self._zk = zk
         self._path = f"{_ROOT}/{move}"
         self._name = worker_name()
+        self._target = quote(target_id or "", safe="")
         self._members = Members(zk, f"{self._path}/workers")
-        self._registration = Registration(zk, f"{self._path}/workers", self._name, acl=self._acl)
+        self._registration = Registration(zk, f"{self._path}/workers", self._name, self._target.encode(), acl=self._acl)
         self._changed = changed
 
     async def __aenter__(self) -> Self:
@@ -80,18 +87,23 @@ class Shared:
         await self._members.close()
 
     async def has_workers(self) -> bool:
-        """Whether any worker is registered now."""
+        """Whether any worker of this move is registered now."""
         await self._zk.sync(self._path)
-        return bool(await self._zk.get_children(f"{self._path}/workers"))
+        async with Members(self._zk, self._members.group) as members:
+            return bool(self._names_in(members))
+
+    def _names_in(self, members: Members) -> list[str]:
+        return [member.name for member in members if member.data in (b"", self._target.encode())]
 
     def is_mine(self, slot: int) -> bool:
         """See :class:`Sharing`."""
         # The order is by name. A worker that is not in the list yet gets nothing.
-        names = [member.name for member in self._members]
+        names = self._names_in(self._members)
         return bool(names) and names[slot % len(names)] == self._name
 
     @asynccontextmanager
     async def holding(self, slot: int) -> AsyncIterator[None]:
         """See :class:`Sharing`."""
-        async with Lock(self._zk, f"{self._path}/slots/{slot}", self._name, acl=self._acl).hold(cancel_when_lost=True):
+        lock = Lock(self._zk, f"{self._path}/slots/{slot}-{self._target}", self._name, acl=self._acl)
+        async with lock.hold(cancel_when_lost=True):
             yield

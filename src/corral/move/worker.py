@@ -217,9 +217,8 @@ class Worker:
                 *(self._name, self._source, self._target, source_id, loop_prevention, self._pace),
                 *(self._copied_ends, self._identities, self._max_bytes, self._time_rules.topics),
             )
-            shared = (
-                None if zk is None else Shared(zk, self._name, self._restart_changed_copiers, is_private=is_private)
-            )
+            changed = self._restart_changed_copiers
+            shared = None if zk is None else Shared(zk, self._name, target_id, changed, is_private=is_private)
             # The worker registers first, so that one that ends meanwhile leaves the timestamp rules suspended.
             async with shared or nullcontext():
                 self._sharing = shared or self._sharing

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import logging
 import threading
@@ -11,7 +12,9 @@ import pytest
 from confluent_kafka import Consumer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions
 
+from corral.client import connect
 from corral.kafka.client.properties import ClientProperties
+from corral.move import sharing
 from corral.move.client import MoveClient, with_client
 from corral.move.quotas import apply_quotas, fetch_quotas
 from corral.testing import Broker, Server
@@ -47,8 +50,6 @@ async def set_quota(broker: Broker, name: str, value: float) -> None:
 
 
 def test_a_run_follows_changes(brokers: tuple[Broker, Broker]) -> None:
-    import asyncio
-
     source, target = brokers
     admin = AdminClient({"bootstrap.servers": source.address})
     there = ClientProperties(bootstrap_servers=target.address)
@@ -77,10 +78,29 @@ def test_a_run_follows_changes(brokers: tuple[Broker, Broker]) -> None:
     assert "Quotas to copy: 1" in output
 
 
-def test_workers_replace_each_other(brokers: tuple[Broker, Broker]) -> None:
+async def check_sharing_by_target(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A move and its move back have the same name, and each copies all of its slots."""
+    monkeypatch.setattr(sharing, "worker_name", iter("abc").__next__)
+    async with asyncio.timeout(LIMIT_S), connect(address) as zk:
+        forth, back, earlier = (sharing.Shared(zk, "both", target, lambda: None) for target in ("new", "o/ld", None))
+        async with forth:
+            async with back, forth.holding(0), back.holding(0):
+                for worker in (forth, back):
+                    await worker._members.refresh()
+                    assert [worker.is_mine(slot) for slot in (0, 1)] == [True, True]
+            assert not await back.has_workers()
+            # Like a worker of the first release, it names no target.
+            async with earlier:
+                assert await back.has_workers()
+                await forth._members.refresh()
+                assert [forth.is_mine(slot) for slot in (0, 1)] == [True, False]
+
+
+def test_workers_replace_each_other(brokers: tuple[Broker, Broker], monkeypatch: pytest.MonkeyPatch) -> None:
     source, _ = brokers
     create(source, "share", 8)
     with Server() as service:
+        asyncio.run(check_sharing_by_target(service.address, monkeypatch))
         options = ["--zookeeper", service.address, "--limit", "1"]
         with following(brokers, "share", *options), following(brokers, "share", *options) as second:
             for turn in range(3):

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from corral.mysql.binlog.positions import Position
 from corral.mysql.checks.task import check_task
 from corral.mysql.errors import ConflictError, UnreachableError
 from corral.mysql.schema.selection import Selection
@@ -418,11 +419,20 @@ def test_an_alter_table_is_judged_by_the_types_from_before_a_restart(
         task = make_task(source, receiver, "CREATE TABLE t (id INT, v VARCHAR(5)) SELECT 1 AS id, '01' AS v")
         with task:
             catch_up(task, receiver)
+        before = Position("", 4, source.run("SELECT @@GLOBAL.gtid_executed")[0][0])
+        backup = {table: dict(rows) for table, rows in receiver.rows.items()}
         source.run(f"ALTER TABLE again.t MODIFY {column}")
         with task:
             catch_up(task, receiver)
+            # The next request stores the types of the new snapshot.
+            until(lambda: bool(receiver.rows["again.t"]), task)
+            catch_up(task, receiver)
         assert receiver.notices == []
         assert any("t" in operations for _, operations in receiver.requests) != is_harmless
+        receiver.rows, receiver.requests = backup, []
+        with task.starting_at(before):
+            catch_up(task, receiver)
+        assert is_harmless or any("t" in operations for _, operations in receiver.requests)
 
 
 @pytest.mark.parametrize("cause", ["", "other changes", "release"])

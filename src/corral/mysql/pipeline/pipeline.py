@@ -102,6 +102,8 @@ class Pipeline:
         self._tracker = Tracker(self.read_from, source.server)
         source.check_log(self.read_from)
         self._log_kept_s = source.log_kept_s()
+        if start:
+            sink.note_rewound()
         sink.start(self._position, is_new=start is None and stored.position is None)
         if start and stored.position and self._may_be_ahead(start, stored.position):
             for name in source.tables(settings.selection):

@@ -182,6 +182,10 @@ class Sink(ABC):
         """Called when a person makes the task leave out changes of a table."""
         return
 
+    def note_rewound(self) -> None:
+        """Called before :meth:`start` when a person has chosen another position than the checkpoint."""
+        return
+
     def add_tables(self, position: Position) -> None:
         """Called when the run has caught up and no table is pending: the sink may add tables to the snapshot."""
         return

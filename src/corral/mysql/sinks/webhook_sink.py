@@ -150,6 +150,10 @@ class WebhookSink(RecordSink):
         super().note_skipped(name)
         self._has_skipped = True
 
+    def note_rewound(self) -> None:
+        # The program may have gone back, too. By the later types, an ALTER TABLE would seem to change nothing.
+        self._sent_types, self._has_new_types = {}, True
+
     @property
     def has_changes(self) -> bool:
         return bool(self._changes) or self._has_new_notices

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import Counter
 from typing import Any, NamedTuple
 
 from click.testing import CliRunner
@@ -148,9 +149,9 @@ def contents_of(broker, place):
 
 
 class RandomCluster:
-    """The names of its topics and groups begin with ``name``."""
+    """The names of its topics and groups begin with ``name``. With ``only`` it has one partition, of that topic."""
 
-    def __init__(self, broker, name, rng, segment_bytes=3000):
+    def __init__(self, broker, name, rng, segment_bytes=3000, only=None):
         self.broker, self.name, self.rng = broker, name, rng
         self.settings = {
             f"{name}-plain": {},
@@ -167,12 +168,14 @@ class RandomCluster:
                 "segment_bytes": segment_bytes,
             },
         }
+        if only:
+            self.settings = {f"{name}-{only}": self.settings[f"{name}-{only}"]}
         self.logs: dict[tuple[str, int], dict[int, Content]] = {}
         """The committed records of each partition, by offset."""
         self.groups = {}
         """Partition and offset, by kind."""
         for topic, settings in self.settings.items():
-            partitions = rng.randint(1, 2)
+            partitions = 1 if only else rng.randint(1, 2)
             broker.create_topic(topic, partitions, **settings)
             self.logs |= {(topic, partition): {} for partition in range(partitions)}
         codec = rng.choice(["none", "gzip", "lz4", "zstd", "snappy"])
@@ -227,7 +230,9 @@ class RandomCluster:
         while len(build_batch([Record(0, 0, None, bytes(size))])) > limit:
             size -= 1
         for place, length in (((topic, 0), size), ((f"{self.name}-plain", 0), 1_200_000)):
-            self._add(self._send(self._exact, [(place, Content(MONTH_AGO_MS, None, self.rng.randbytes(length), ()))]))
+            if place in self.logs:
+                content = Content(MONTH_AGO_MS, None, self.rng.randbytes(length), ())
+                self._add(self._send(self._exact, [(place, content)]))
 
     def begin(self, places):
         """Open a transaction, and write plain records after its first ones. Returns its first offset."""
@@ -265,8 +270,9 @@ class RandomCluster:
         for place, log in logs.items():
             expected = [log[offset] for offset in sorted(log)]
             copied = list(contents_of(broker, place).values())
+            assert not (Counter(copied) - Counter(expected)).keys() & expected, f"duplicates in {place}"
             if place[0].endswith("compact"):
-                assert _newest(copied) == _newest(expected), f"other records in {place}"
+                assert _newest(copied) == _newest(expected), f"other keys in {place}"
             else:
                 assert copied == expected, f"other records in {place}"
         for topic in self.settings:

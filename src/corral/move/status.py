@@ -15,7 +15,7 @@ from corral.move.client import MoveClient, with_client
 from corral.move.copy.loop_prevention import LoopPrevention
 from corral.move.copy.reading import ReadOptions, reading
 from corral.move.errors import MoveError
-from corral.move.inventory import describe_open, read_ends, read_topics
+from corral.move.inventory import describe_open, read_ends, read_settled_ends, read_topics
 from corral.move.losses import find_losses
 from corral.move.state import describe_losses, history, reports_in, topics_of_move
 
@@ -76,7 +76,7 @@ class Status:
         """The progress of each topic, and what holds it up."""
         conflicts = read_conflicts(self._source, self._target, self._name, self.topics)
         problems = {*conflicts.values(), *(problem for worker in self.workers for problem in worker.problems)}
-        ends = read_ends(self._source, self.topics.values())
+        ends, hidden_offsets = read_settled_ends(self._source, list(self.topics.values()), 0)
         maps = read_progress(self._target, self._name)
         high_watermarks = read_ends(self._source, self.topics.values(), committed=False)
         rows = {topic: TopicStatus() for topic in self.topics}
@@ -88,7 +88,7 @@ class Status:
                 problems.add(describe_conflict(partition.topic, f"the source has truncated {partition}"))
             row.copied += 0 if known is None else len(known)
             behind[partition] = range(max(first, 0 if known is None else known.copied_until), end)
-            if hidden := range(end, high_watermarks[partition][1]):
+            if hidden := hidden_offsets.get(partition):
                 row.lag += len(hidden)
                 row.is_exact = False
                 if not behind[partition]:

@@ -288,6 +288,20 @@ def test_lag_counts_records(brokers, monkeypatch):
     assert "at most 33" in move(brokers, "lag", "status")
 
 
+def test_records_that_come_during_status_are_no_open_transaction(brokers, monkeypatch):
+    source, _ = brokers
+    source.create_topic("meanwhile")
+    read_progress = status.read_progress
+
+    def read_while_written(*arguments):
+        write(source, "meanwhile", range(3))
+        return read_progress(*arguments)
+
+    monkeypatch.setattr(status, "read_progress", read_while_written)
+    _, problems = status.Status(*map(endpoint, brokers), "meanwhile", ["meanwhile"]).measure()
+    assert problems == []
+
+
 def test_kept_offsets_with_deleted_records(brokers):
     source, target = brokers
     source.create_topic("kept")

@@ -57,3 +57,15 @@ def test_notes_of_many_transactions_are_few() -> None:
         expected.to_source(each) for each in range(there, target)
     ]
     assert rest.gaps == [gap for gap in expected.gaps if gap[0] >= rest.target_start]
+
+
+def test_a_transaction_with_many_ranges_is_cut_without_hiding_other_records() -> None:
+    # Another producer has written one record after each hundred copies.
+    ranges = [CopiedRange(2 * number, number + number // 100, 1) for number in range(1000)]
+    expected = OffsetMap()
+    expected.add(ranges, 2000)
+    topic = {key: value or b"" for key, value in CheckpointWriter("m", {}).add({PLACE: ranges}, {PLACE: 2000})}
+    assert max(map(len, topic.values())) < 2000
+    known = maps_of(topic, "m")[PLACE]
+    assert known.gaps == expected.gaps
+    assert [known.to_target(each) for each in range(2001)] == [expected.to_target(each) for each in range(2001)]

@@ -31,6 +31,7 @@ from corral.move.copy.writing import Writer
 from corral.move.errors import PartitionError
 from corral.move.group_offsets import Group, commit
 from corral.move.inventory import PROGRESS_TOPIC, add_partitions, change_settings, read_ends, read_topics
+from corral.move.topic_settings import COPIED_BY
 from corral.move.verify import consuming
 from corral.move.worker import Worker
 from corral.testing import Broker
@@ -286,6 +287,21 @@ def test_lag_counts_records(brokers, monkeypatch):
     wait_until(lambda: lag(brokers, "lag") == (20, True))
     monkeypatch.setattr(status, "_COUNTED_OFFSETS", 10)
     assert "at most 33" in move(brokers, "lag", "status")
+
+
+def test_checkpoints_of_a_log_with_many_gaps_fit_the_size_limit(brokers):
+    source, target = brokers
+    source.create_topic("sparse")
+    # As compaction leaves them: each record is a range of its own. A copy with kept offsets stores them so.
+    change_settings(endpoint(source), "sparse", {COPIED_BY: CLIENT_ID})
+    wait_until(lambda: COPIED_BY in settings_of(source, "sparse"))
+    batch = build_batch([Record(2 * number, MONTH_AGO_MS, None, b"") for number in range(70_000)])
+    partition = partitions.TopicPartition("sparse", 0)
+    assert not with_client(endpoint(source), lambda client: client.produce(partition, batch)).error_code
+    create_group(source, "classic", "sparse", partition, 100_001)
+    assert "70,000 records copied" in move(brokers, "sparse", "run", "--once")
+    move(brokers, "sparse", "cutover", "sparse")
+    assert target.groups()["sparse"].offsets == {partition: 50_001}
 
 
 def test_records_that_come_during_status_are_no_open_transaction(brokers, monkeypatch):

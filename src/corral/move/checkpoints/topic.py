@@ -26,7 +26,7 @@ from corral.move.inventory import PROGRESS_TOPIC, create_topics, read_cluster
 from corral.move.state import FORMAT_KEY, STATE_PARTITION, VERSION, decode_state
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
     from corral.kafka.client.properties import ClientProperties
 
@@ -38,6 +38,8 @@ _SETTINGS: Final = {"cleanup.policy": "compact", "segment.bytes": str(16 << 20)}
 """Only closed segments are compacted, so they are small."""
 _STATE_RECORDS: Final = 200
 """In one batch. The records of thousands of topics would exceed max.message.bytes."""
+_CHECKPOINT_BYTES: Final = 32 << 10
+"""In one batch, for the same reason."""
 
 
 def slot_of(topic: str, partition: int) -> int:
@@ -63,6 +65,16 @@ def entry(
 def entry_key(move: str, topic: str, partition: int, first: int) -> bytes:
     """The key of the record that begins with an offset of the source; -1: no record was copied."""
     return json.dumps([move, topic, partition, first]).encode()
+
+
+def checkpoint_batches(entries: Sequence[tuple[bytes, bytes | None]]) -> Iterator[tuple[bytearray, int]]:
+    """Batches with these keys and values, each with its number of records."""
+    start = size = 0
+    for stop, (key, value) in enumerate(entries, 1):
+        size += len(key) + len(value or b"")
+        if size >= _CHECKPOINT_BYTES or stop == len(entries):
+            yield keyed_batch(entries[start:stop], time.time_ns() // 1_000_000), stop - start
+            start, size = stop, 0
 
 
 async def fetch_entries(client: MoveClient, slots: Iterable[int], *, settled: bool = False) -> dict[bytes, bytes]:

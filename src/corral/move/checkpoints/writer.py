@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import json
 from collections import defaultdict, deque
+from itertools import pairwise
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.checkpoints.topic import entry, entry_key
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from corral.move.checkpoints.ranges import CopiedRange
 
@@ -27,6 +28,20 @@ class _Checkpoint(NamedTuple):
 
     source: int
     target: int
+
+
+def _pieces(ranges: Sequence[CopiedRange]) -> Iterator[Sequence[CopiedRange]]:
+    """The ranges of one transaction, cut to the size of checkpoints. A compacted log may have one for each record.
+
+    They are only cut where the target has no gap: between two pieces, another producer's record passes for a marker.
+    """
+    start = 0
+    for index, (before, after) in enumerate(pairwise(ranges), 1):
+        if index - start >= _CHECKPOINT_RANGES and before.target + before.length == after.target:
+            yield ranges[start:index]
+            start = index
+    if ranges:
+        yield ranges[start:]
 
 
 class CheckpointWriter:
@@ -52,15 +67,15 @@ class CheckpointWriter:
         entries: list[tuple[bytes, bytes | None]] = [(key, None) for key in self._deleted]
         self._deleted = []
         for partition, position in positions.items():
-            ranges = copied.get(partition)
-            transactions: list[Sequence[CopiedRange]] = []
-            if ranges:
+            if not copied.get(partition):
+                entries.append(entry(self._move, *partition, [], position))
+            for ranges in _pieces(copied.get(partition, ())):
                 transactions = self._open.get(partition, [])
                 if not transactions or sum(map(len, transactions)) + len(ranges) > _CHECKPOINT_RANGES:
                     transactions = self._open[partition] = []
                     self._checkpoints[partition].append(_Checkpoint(ranges[0].source, ranges[0].target))
                 transactions.append(ranges)
-            entries.append(entry(self._move, *partition, transactions, position))
+                entries.append(entry(self._move, *partition, transactions, position))
         return entries
 
     @property

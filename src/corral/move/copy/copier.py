@@ -14,10 +14,9 @@ from corral.kafka.admin.identity import fetch_identities
 from corral.kafka.client.client import TIMEOUT_S
 from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.partitions import EARLIEST, TopicPartition
-from corral.kafka.records.keyed import keyed_batch
 from corral.move.checkpoints.bindings import describe_conflict, find_contradictions
 from corral.move.checkpoints.reports import write_losses, write_outrun
-from corral.move.checkpoints.topic import fetch_entries, maps_of
+from corral.move.checkpoints.topic import checkpoint_batches, fetch_entries, maps_of
 from corral.move.checkpoints.writer import CheckpointWriter
 from corral.move.client import MoveClient
 from corral.move.copy.batches import Copied
@@ -278,9 +277,8 @@ class Copier:
                 break
             chunks = await reader.next(_QUIET_S)
         copied = await writer.flush()
-        entries = checkpoints.add(copied, positions)
-        progress = keyed_batch(entries, time.time_ns() // 1_000_000)
-        await writer.write({TopicPartition(PROGRESS_TOPIC, self._slot): [Copied(progress, len(entries), ())]})
+        progress = [Copied(data, count, ()) for data, count in checkpoint_batches(checkpoints.add(copied, positions))]
+        await writer.write({TopicPartition(PROGRESS_TOPIC, self._slot): progress})
         await writer.flush()
         await writer.commit()
         self._positions |= positions

@@ -11,15 +11,13 @@ at the target. Otherwise its own producers would get them, and a group that has 
 from __future__ import annotations
 
 import asyncio
-import time
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.errors import BrokerError, UnavailableError
 from corral.kafka.protocol.partitions import LATEST, TopicPartition
 from corral.kafka.records.batch import MAGIC, NO_PRODUCER, NO_TIMESTAMP, BatchHeader, pack_batch
-from corral.kafka.records.keyed import keyed_batch
 from corral.move.checkpoints.ranges import CopiedRange
-from corral.move.checkpoints.topic import entry, fetch_progress, slot_of
+from corral.move.checkpoints.topic import checkpoint_batches, entry, fetch_progress, slot_of
 from corral.move.client import MoveClient
 from corral.move.copy.copier import Copier
 from corral.move.copy.loop_prevention import record_copies
@@ -98,7 +96,8 @@ async def write_checkpoints(client: MoveClient, move: str, copied: Mapping[Topic
         ranges = [CopiedRange(first, first, len(offsets))]
         entries.setdefault(slot_of(*partition), []).append(entry(move, *partition, [ranges], offsets.stop))
     for slot, found in entries.items():
-        await _produce(client, TopicPartition(PROGRESS_TOPIC, slot), keyed_batch(found, time.time_ns() // 1_000_000))
+        for batch, _ in checkpoint_batches(found):
+            await _produce(client, TopicPartition(PROGRESS_TOPIC, slot), batch)
 
 
 async def extend_to(client: MoveClient, partition: TopicPartition, end: int) -> None:

@@ -16,16 +16,17 @@ from corral.move.acls import copy_acls, read_acls
 from corral.move.checkpoints.topic import read_state, write_state
 from corral.move.client import MoveClient
 from corral.move.group_offsets import read_groups
-from corral.move.inventory import change_settings
+from corral.move.inventory import change_settings, give_settings, read_defaults
 from corral.move.quotas import apply_quotas, fetch_quotas
-from corral.move.state import SETTINGS
-from corral.move.topic_settings import NOT_COPIED, is_optional
+from corral.move.state import SETTINGS, suspended_rules
+from corral.move.topic_settings import NOT_COPIED, is_optional, unmet
 
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping
 
     from corral.kafka.client.properties import ClientProperties
     from corral.move.plan import Plan
+    from corral.move.state import Entries
 
 log = logging.getLogger("corral.move")
 
@@ -55,7 +56,7 @@ class Following:
         """
         state, _ = await read_state(client)
         news: dict[tuple[str, ...], Any] = {}
-        copied = {}
+        copied = await asyncio.to_thread(self._complete_created, state, plan)
         for name, topic in plan.topics.items():
             if name in plan.obstacles:
                 continue
@@ -67,8 +68,8 @@ class Following:
             known = plan.existing[name].all_settings if name in plan.existing else {}
             changed = {key: value for key, value in changed.items() if key in known or key in own}
             if changed and (accepted := await asyncio.to_thread(self._change, name, changed, known)):
-                copied[name] = sorted(accepted)
-                log.info("%s: changed settings copied: %s", name, ", ".join(copied[name]))
+                copied.setdefault(name, []).extend(accepted)
+                log.info("%s: changed settings copied: %s", name, ", ".join(sorted(accepted)))
             news |= {key: now for key, now in ((own_key, own), (inherited_key, inherited)) if state.get(key) != now}
         if self._has_quotas:
             await self._copy_quotas(client, state, news)
@@ -76,6 +77,21 @@ class Following:
         if self._copies_acls:
             await asyncio.to_thread(self._copy_acls, plan)
         return copied
+
+    def _complete_created(self, state: Entries, plan: Plan) -> dict[str, list[str]]:
+        """Give new topics the values that the plan has wrongly expected from their brokers. Returns the keys."""
+        created = {*suspended_rules(state, self._name), *plan.copies} - plan.obstacles.keys()
+        # A run may have ended between creating a topic and its first look.
+        own = {
+            name: topic.settings
+            for name, topic in plan.existing.items()
+            if name in created and (SETTINGS, self._name, name) not in state
+        }
+        own |= {name: new.configs for name, new in plan.new.items()}
+        defaults = read_defaults(self._target, list(own))
+        needed = {name: unmet(plan.topics[name].inherited, own[name], defaults) for name in own}
+        give_settings(self._target, needed)
+        return {name: list(settings) for name, settings in needed.items() if settings}
 
     def _change(self, topic: str, changed: Mapping[str, str | None], listed: Container[str]) -> list[str]:
         """Returns the settings that the target has taken. One for a feature that it lacks must not block the move."""

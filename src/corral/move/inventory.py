@@ -9,8 +9,16 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corral.kafka.admin import topics as admin_topics
 from corral.kafka.admin.cluster import describe_cluster
-from corral.kafka.admin.configs import ConfigResource, ConfigSource, ConfigType, alter_configs, describe_topic_configs
+from corral.kafka.admin.configs import (
+    ConfigResource,
+    ConfigSource,
+    ConfigType,
+    alter_configs,
+    describe_configs,
+    describe_topic_configs,
+)
 from corral.kafka.admin.offsets import offset_ranges
+from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.client import with_client
@@ -18,12 +26,13 @@ from corral.move.errors import MoveError
 from corral.move.topic_settings import is_inherited
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Container, Iterable, Mapping
+    from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 
     from corral.kafka.admin.cluster import ClusterState
     from corral.kafka.admin.results import Results
     from corral.kafka.admin.topics import NewTopic
     from corral.kafka.client.properties import ClientProperties
+    from corral.move.client import MoveClient
 
 
 PROGRESS_TOPIC: Final = "__corral_move"
@@ -40,6 +49,8 @@ _INTERNAL: Final = frozenset(
 """Their records describe one cluster. Other names that begin with underscores belong to users."""
 OPEN_WAIT_S: Final = 15.0
 """How long commands wait for open transactions by default."""
+_KNOWN_S: Final = 1.0
+"""All brokers know a changed setting after this time."""
 _POLL_S: Final = 0.1
 PROBE: Final = "corral-probe"
 """A name that no topic and no group has."""
@@ -133,6 +144,25 @@ def read_topics(endpoint: ClientProperties, patterns: Iterable[str]) -> dict[str
     return topics
 
 
+def read_defaults(endpoint: ClientProperties, names: Sequence[str]) -> dict[str, str]:
+    """What the brokers give to topics, as these show it; empty without the ACL DescribeConfigs. Raises ClientError."""
+
+    async def read(client: MoveClient) -> dict[str, str]:
+        described, errors = (await describe_topic_configs(client, names)).split()
+        for name, error in errors.items():
+            if error.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+                raise error.about(f"cannot read the settings of {name}")
+        # For settings that all of them have as their own. These values come last, because they may have another unit.
+        first = [ConfigResource(ConfigType.TOPIC, name) for name in described][:1]
+        detailed = (await describe_configs(client, first, with_details=True)).complete("cannot read the settings of {}")
+        values = {key: entry.inherited for entries in detailed.values() for key, entry in entries.items()}
+        for entries in described.values():
+            values |= {key: entry.value for key, entry in entries.items() if not entry.is_own}
+        return {key: value for key, value in values.items() if value is not None}
+
+    return with_client(endpoint, read) if names else {}
+
+
 def read_ends(
     endpoint: ClientProperties, topics: Iterable[Topic], *, committed: bool = True
 ) -> dict[TopicPartition, tuple[int, int]]:
@@ -187,6 +217,19 @@ def _wait_for_leaders(
         if error.code != is_done:
             raise error.about(f"cannot create {name} at {endpoint.bootstrap_servers}")
     with_client(endpoint, lambda client: admin_topics.wait_for_leaders(client, counts))
+
+
+def give_settings(endpoint: ClientProperties, settings: Mapping[str, Mapping[str, str]]) -> None:
+    """Give topics what they need before they get records, and wait until the brokers know it. Raises ClientError."""
+    for topic, needed in settings.items():
+        try:
+            if needed:
+                change_settings(endpoint, topic, needed)
+        except ClientError as error:
+            values = ", ".join(f"{key}={value}" for key, value in sorted(needed.items()))
+            raise error.about(f"{topic} needs {values} at {endpoint.bootstrap_servers}") from None
+    if any(settings.values()):
+        time.sleep(_KNOWN_S)
 
 
 def change_settings(endpoint: ClientProperties, topic: str, changed: Mapping[str, str | None]) -> None:

@@ -60,6 +60,15 @@ def is_optional(key: str, listed: Container[str]) -> bool:
     return key not in listed or key.startswith(_TIERS)
 
 
+def unmet(inherited: Mapping[str, str], own: Container[str], defaults: Mapping[str, str]) -> dict[str, str]:
+    """The values from the source's broker that a topic has neither as its own nor from the new ``defaults``."""
+    return {
+        key: value
+        for key, value in inherited.items()
+        if key not in own and not is_optional(key, defaults) and defaults[key] != value
+    }
+
+
 def time_rules(settings: Mapping[str, str]) -> dict[str, str]:
     """The settings by which a topic replaces or refuses timestamps."""
     return {key: settings[key] for key, free in NO_TIME_RULES.items() if settings.get(key, free) != free}
@@ -88,7 +97,11 @@ def losses(topic: str, source: Mapping[str, str], target: Mapping[str, str]) -> 
 
 
 class TargetDefaults:
-    """What a cluster gives to a new topic. It is asked with CreateTopics requests that only validate (KIP-525)."""
+    """What a cluster gives to a new topic. It is asked with CreateTopics requests that only validate (KIP-525).
+
+    A KRaft controller responds from its own configuration file, and the brokers may have other values in theirs. So a
+    topic must be checked with :func:`unmet` once it exists.
+    """
 
     def __init__(self, target: ClientProperties, topic: str, replicas: int) -> None:
         """``topic`` and ``replicas`` are those of a topic that this user may create."""

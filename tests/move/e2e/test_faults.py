@@ -28,10 +28,11 @@ from corral.move.client import CLIENT_ID, MoveClient, with_client
 from corral.move.copy import fetching, reading, same_offsets
 from corral.move.copy.time_rules import TimeRules
 from corral.move.copy.writing import Writer
-from corral.move.errors import PartitionError
+from corral.move.errors import MoveError, PartitionError
+from corral.move.following import Following
 from corral.move.group_offsets import Group, commit
 from corral.move.inventory import PROGRESS_TOPIC, add_partitions, change_settings, read_ends, read_topics
-from corral.move.topic_settings import COPIED_BY
+from corral.move.topic_settings import COPIED_BY, TargetDefaults
 from corral.move.verify import consuming
 from corral.move.worker import Worker
 from corral.testing import Broker
@@ -592,6 +593,35 @@ def test_settings_that_a_broker_lists_only_if_they_are_set_travel(brokers):
     wait_until(lambda: key in settings_of(brokers[0], "unlisted"))
     move(brokers, "unlisted", "run", "--once")
     assert settings_of(brokers[1], "unlisted")[key] == "true"
+
+
+def test_settings_travel_although_the_controller_has_other_defaults_than_the_brokers(brokers, monkeypatch, tmp_path):
+    source, target = brokers
+    validate = TargetDefaults._validate
+
+    def validate_as_separate_controller(self, settings):
+        values, code = validate(self, settings)
+        return values | {"retention.ms": "-1"}, code
+
+    def end_run(*_):
+        raise MoveError("killed")
+
+    def check(topic):
+        wait_until(lambda: settings_of(target, topic)["retention.ms"] == "-1")
+
+    monkeypatch.setattr(TargetDefaults, "_validate", validate_as_separate_controller)
+    source.create_topic("assumed-killed")
+    with monkeypatch.context() as patch:
+        patch.setattr(Following, "look", end_run)
+        assert "killed" in move(brokers, "assumed", "run", "--once", status=1)
+    source.create_topic("assumed-new")
+    move(brokers, "assumed", "run", "--once")
+    check("assumed-killed")
+    check("assumed-new")
+    source.create_topic("saved-assumed")
+    command("backup", tmp_path, "-b", source.address, "--topic", "saved-assumed")
+    command("restore", tmp_path, "-b", target.address, "--yes")
+    check("saved-assumed")
 
 
 def test_a_new_setting_that_the_target_refuses_does_not_block_the_move(brokers, tmp_path, caplog):

@@ -13,8 +13,16 @@ from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.errors import MoveError
 from corral.move.group_offsets import commit
-from corral.move.inventory import change_settings, create_topics, read_cluster, read_ends, read_topics
-from corral.move.topic_settings import NO_TIME_RULES, TargetDefaults, batch_limit, time_rules
+from corral.move.inventory import (
+    change_settings,
+    create_topics,
+    give_settings,
+    read_cluster,
+    read_defaults,
+    read_ends,
+    read_topics,
+)
+from corral.move.topic_settings import NO_TIME_RULES, TargetDefaults, batch_limit, time_rules, unmet
 from corral.ops.backup.appending import Appender
 from corral.ops.backup.archive import BackupError, record_objects
 from corral.ops.backup.records import inspect_topic
@@ -29,8 +37,6 @@ if TYPE_CHECKING:
     from corral.ops.backup.records import Contents
 
 _PARTITIONS_AT_ONCE: Final = 4
-_KNOWN_S: Final = 1.0
-"""All brokers know a changed setting after this time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +64,12 @@ class RestoredTopic:
         if contents.has_keyless and "compact" in effective.get("cleanup.policy", ""):
             settings |= {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
         return settings
+
+    def with_defaults(self, defaults: Mapping[str, str]) -> RestoredTopic:
+        """For these defaults of the brokers, which are only known for sure when the topic exists."""
+        settings = {**self.new.configs, **unmet(self.saved.inherited, self.new.configs, defaults)}
+        effective = {**self.effective, **time_rules(defaults), **settings}
+        return replace(self, new=self.new._replace(configs=settings), effective=effective)
 
     def warnings(self) -> Iterator[str]:
         """What the target will delete soon."""
@@ -140,12 +152,9 @@ class TopicRestore:
             if topic.saved.name not in self.existing
         }
         create_topics(self._target, new)
-        begun = {topic.saved.name: self._lacking(topic) for topic in self.topics if topic.saved.name in self.existing}
-        for name, settings in begun.items():
-            if settings:
-                change_settings(self._target, name, settings)
-        if any(begun.values()):
-            time.sleep(_KNOWN_S)
+        defaults = read_defaults(self._target, [topic.saved.name for topic in self.topics])
+        self.topics = [topic.with_defaults(defaults) for topic in self.topics]
+        give_settings(self._target, {topic.saved.name: self._lacking(topic, new) for topic in self.topics})
         translated = asyncio.run(self._write_records(advance))
         for topic in self.topics:
             self._end_interim(topic)
@@ -170,11 +179,13 @@ class TopicRestore:
                 "; that needs the ACL AlterConfigs. Go on with --resume",
             ) from None
 
-    def _lacking(self, topic: RestoredTopic) -> dict[str, str]:
+    def _lacking(self, topic: RestoredTopic, created: Mapping[str, NewTopic]) -> dict[str, str]:
         """The settings to give to a topic that exists. A client may have created it, with the broker's defaults.
 
         Its own values stay unless they are overridden, because an earlier restore may have had other overrides.
         """
+        if new := created.get(topic.saved.name):
+            return dict({**topic.new.configs, **topic.interim}.items() - new.configs.items())
         own = self.existing[topic.saved.name].settings
         return {
             key: value

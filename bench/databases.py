@@ -130,10 +130,17 @@ def last_id(database: Database) -> int:
     return 0
 
 
+def _has_row(database: Database, number: int) -> bool:
+    """MAX(id) would walk over all rows that are not committed yet, and slow down what is measured."""
+    with _connection(database).cursor() as cursor, suppress(pymysql.ProgrammingError, pymysql.OperationalError):
+        return bool(cursor.execute(f"SELECT 1 FROM shop.t WHERE id >= {number} LIMIT 1"))
+    return False
+
+
 def _wait(target: Database, last: int) -> None:
     """Wait until a row has arrived."""
     limit = time.monotonic() + _LIMIT_S
-    while last_id(target) < last:
+    while not _has_row(target, last):
         if time.monotonic() > limit:
             raise TimeoutError(f"row {last} does not arrive")
         time.sleep(0.01)
@@ -201,19 +208,19 @@ def _dump_and_load(source: Database, target: Database) -> tuple[float, float]:
 
 
 def _snapshots(source: Database, targets: tuple[Database, Database], corral: Corral, rows: int) -> Table:
-    """Copy a table that is there. Corral is timed from its first chunk on, and goes on following the changes."""
+    """Copy a table that is there. Corral is timed from the start of its process, and goes on following the changes."""
 
     def servers_cpu_s(target: Database) -> float:
         return cpu_seconds(source.pid) + cpu_seconds(target.pid)
 
     table = Table((f"snapshot of {rows:,} rows", "Corral", "dump and load", "ratio"))
-    started = time.perf_counter()
+    begin, begin_cpu = time.perf_counter(), servers_cpu_s(targets[0])
     corral.start()
     _wait(targets[0], 1)
-    begin, begin_cpu, left = time.perf_counter(), corral.cpu_s + servers_cpu_s(targets[0]), rows - last_id(targets[0])
+    first_chunk_s = time.perf_counter() - begin
     _wait(targets[0], rows)
-    rate = left / (time.perf_counter() - begin)
-    cost = 1e6 * (corral.cpu_s + servers_cpu_s(targets[0]) - begin_cpu) / left
+    rate = rows / (time.perf_counter() - begin)
+    cost = 1e6 * (corral.cpu_s + servers_cpu_s(targets[0]) - begin_cpu) / rows
     if shutil.which("mariadb-dump") is None:
         say("no mariadb-dump here: install mariadb-client to compare the snapshot")
         targets[1].run("CREATE DATABASE shop", f"CREATE TABLE shop.t ({_COLUMNS})")
@@ -229,7 +236,7 @@ def _snapshots(source: Database, targets: tuple[Database, Database], corral: Cor
             f"{number(their_cost)} us",
             one_to(their_cost / cost),
         ),
-        ("from the start of the process to the first chunk", f"{begin - started:.1f} s", "", ""),
+        ("from the start of the process to the first chunk", f"{first_chunk_s:.1f} s", "", ""),
     ]
     return table
 

@@ -89,6 +89,7 @@ class Pipeline:
         for name, state in stored.tables.items():
             self._snapshot.update(name, state)
         position = start or stored.position or self._first_position()
+        self._is_new = start is None and stored.position is None
         if start or stored.position is None:
             self._statements.temporary.begin()
         read_from = start or stored.read_from or position
@@ -104,7 +105,7 @@ class Pipeline:
         self._log_kept_s = source.log_kept_s()
         if start:
             sink.note_rewound()
-        sink.start(self._position, is_new=start is None and stored.position is None)
+        sink.start(self._position, is_new=self._is_new)
         if start and stored.position and self._may_be_ahead(start, stored.position):
             for name in source.tables(settings.selection):
                 sink.note_skipped(name)
@@ -155,6 +156,12 @@ class Pipeline:
             self._reach(None)
             self._sink.commit()
             self._requested.clear()
+
+    def begin(self) -> None:
+        """Start a new task's snapshot if the source is idle. A heartbeat would tell that only a second later."""
+        if self._is_new and self._snapshot.pending and self._source.log_end().place == self._position.place:
+            self.reporter.measure(None)
+            self._commit_if_due(has_more=False)
 
     def handle(self, event: Event, has_more: Callable[[], bool]) -> None:
         """Apply an event. ``has_more`` tells whether the next one has arrived, so that a commit can wait for it."""

@@ -216,6 +216,7 @@ class Replication:
         def takes_batches() -> bool:
             return pipeline.takes_batches and not self._commits_after and time.monotonic() >= self._careful_until
 
+        pipeline.begin()
         checked = time.monotonic()
         while not self._stopped.is_set():
             if stream.is_at_transaction and takes_batches() and (batch := stream.read_batch()):

@@ -3,7 +3,7 @@
 
 /* The same number stands in `corral/system/native.py`. To be raised in both with each change of what Python sees:
  * functions, arguments, results, and the slots that are read. */
-enum { INTERFACE = 24 };
+enum { INTERFACE = 25 };
 
 static struct PyModuleDef definition = {
     PyModuleDef_HEAD_INIT,
@@ -47,6 +47,7 @@ PyMODINIT_FUNC PyInit__native(void) {
         add_recovery,
         add_replay,
         add_requests,
+        add_result_rows,
         add_scan,
         add_serving,
         add_tls,

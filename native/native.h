@@ -115,6 +115,7 @@ int add_records(PyObject *module);
 int add_recovery(PyObject *module);
 int add_replay(PyObject *module);
 int add_requests(PyObject *module);
+int add_result_rows(PyObject *module);
 int add_scan(PyObject *module);
 int add_serving(PyObject *module);
 int add_tls(PyObject *module);

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import pymysql
@@ -10,6 +10,7 @@ from pymysql.constants import COMMAND
 from pymysql.protocol import MysqlPacket
 
 from corral.mysql.pymysql_internals import force_close, read_packet, reader_of, send_command
+from corral.system.native import NATIVE
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -29,12 +30,12 @@ def read_rows(connection: Any, statement: str, parsers: tuple[Callable[[bytes], 
     for _ in range(columns + 1):
         # The descriptions of the columns, and their end.
         read_packet(connection)
-    read = _reader(parsers)
+    read = _python_reader(parsers) if NATIVE is None else partial(NATIVE.read_result_rows, parsers)
     rows: list[tuple[Any, ...]] = []
     data, at = b"", 0
     large: list[bytes] = []
     while True:
-        at = at if large else read(data, at, rows.append)
+        at = at if large else read(data, at, rows)
         while (there := len(data) - at) < 4 or there < 4 + (size := int.from_bytes(data[at : at + 3], "little")):
             missing = 0 if there < 4 else 4 + size - there
             data, at = data[at:] + _receive(connection, missing), 0
@@ -54,12 +55,12 @@ def read_rows(connection: Any, statement: str, parsers: tuple[Callable[[bytes], 
 
 
 @lru_cache(64)
-def _reader(parsers: tuple[Callable[[bytes], Any], ...]) -> Callable[[bytes, int, Callable[[Any], None]], int]:
+def _python_reader(parsers: tuple[Callable[[bytes], Any], ...]) -> Callable[[bytes, int, list[Any]], int]:
     """A function that takes the rows from an offset on, as long as they are whole and have no value of 64 KiB.
 
     It returns the offset after them. It is generated, as in ``binlog.rows``.
     """
-    lines = ["def read(d, p, append):", " last = len(d) - 4", " while p < last:"]
+    lines = ["def read(d, p, rows):", " append = rows.append", " last = len(d) - 4", " while p < last:"]
     lines += ["  q = p + 4", "  end = q + d[p] + d[p + 1] * 256", "  if d[p + 2] or end > last + 4: break"]
     for index, parse in enumerate(parsers):
         value = "d[s:q]" if parse is bytes else f"parse{index}(d[s:q])"

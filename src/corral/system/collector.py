@@ -37,7 +37,7 @@ def shorten_pauses(loop: asyncio.AbstractEventLoop | None = None) -> None:
     def collected(phase: str, info: dict[str, int]) -> None:
         nonlocal survivors, young, blocks, has_grown
         if phase == "start":
-            young = 0 if info["generation"] else len(gc.get_objects(0))
+            young = 0 if info["generation"] else _count_young()
             return
         if info["generation"] == _OLDEST:
             blocks = sys.getallocatedblocks()
@@ -59,3 +59,11 @@ def shorten_pauses(loop: asyncio.AbstractEventLoop | None = None) -> None:
     gc.enable()
     if loop is not None:
         collect_young(loop)
+
+
+def _count_young() -> int:
+    """Counts within one call, so that no other thread runs while the list of the objects exists.
+
+    The list refers to a tuple that such a thread is still filling, and Python then raises SystemError there.
+    """
+    return sum(map(len, map(gc.get_objects, (0,))))

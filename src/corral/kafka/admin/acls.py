@@ -91,7 +91,7 @@ async def create_acls(client: KafkaClient, bindings: Iterable[AclBinding]) -> Re
             binding: outcome(None, row.error_code, row.error_message) for binding, row in zip(batch, rows, strict=False)
         }
 
-    return await scatter(client, bindings, to_controller(client), send)
+    return await scatter(client, bindings, to_controller(client), send, weigh=lambda _: 1)
 
 
 async def delete_acls(client: KafkaClient, filters: Iterable[Filter]) -> Results[Filter, list[AclBinding]]:

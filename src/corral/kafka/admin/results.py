@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import warnings
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from corral.kafka.client.errors import BrokerError, ClientError, DisconnectedError
@@ -18,6 +18,8 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 ANY_BROKER: Final = -1
+_METADATA_RECORDS: Final = 2000
+"""In one request. A KRaft controller refuses all of a request that needs more than 10,000."""
 _ALREADY_DONE: Final = frozenset(
     {
         ErrorCode.TOPIC_ALREADY_EXISTS,
@@ -91,12 +93,29 @@ async def to_each_broker(broker_ids: list[int]) -> dict[int, int]:
     return {broker_id: broker_id for broker_id in broker_ids}
 
 
+def _portions(keys: list[K], weigh: Callable[[K], int] | None) -> Iterator[list[K]]:
+    start = total = 0
+    for index, weight in enumerate(map(weigh, keys) if weigh else ()):
+        if total and total + weight > _METADATA_RECORDS:
+            yield keys[start:index]
+            start, total = index, 0
+        total += weight
+    yield keys[start:]
+
+
 async def scatter(
-    client: KafkaClient, keys: Iterable[K], route: Route[K], send: Send[K, V], *, retry_s: float | None = None
+    client: KafkaClient,
+    keys: Iterable[K],
+    route: Route[K],
+    send: Send[K, V],
+    *,
+    retry_s: float | None = None,
+    weigh: Callable[[K], int] | None = None,
 ) -> Results[K, V]:
     """Send each key to its broker, all brokers at once, and repeat for the keys with retriable errors.
 
-    ``retry_s`` replaces the client's limit. Raises ClientError only if routing fails before anything was sent.
+    ``retry_s`` replaces the client's limit. ``weigh`` tells how many metadata records a controller writes for a key;
+    large changes then take several requests. Raises ClientError only if routing fails before anything was sent.
     """
     pending = list(dict.fromkeys(keys))
     outcomes: dict[K, V | ClientError] = dict.fromkeys(pending, ClientError("the response does not mention it"))
@@ -114,6 +133,10 @@ async def scatter(
                 unconfirmed.update(batch)
         outcomes.update({key: responses[key] for key in batch if key in responses})
 
+    async def send_in_turn(broker_id: int, batch: list[K]) -> None:
+        for portion in _portions(batch, weigh):
+            await send_to(broker_id, portion)
+
     while pending:
         batches: dict[int, list[K]] = {}
         try:
@@ -128,7 +151,7 @@ async def scatter(
             else:
                 batches.setdefault(target, []).append(key)
                 has_sent = True
-        await asyncio.gather(*(send_to(broker_id, batch) for broker_id, batch in batches.items()))
+        await asyncio.gather(*(send_in_turn(broker_id, batch) for broker_id, batch in batches.items()))
         errors = {key: result for key in pending if isinstance(result := outcomes[key], ClientError)}
         pending = [key for key, failure in errors.items() if failure.is_retriable]
         for code in {errors[key].code for key in pending}:

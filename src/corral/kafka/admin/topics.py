@@ -74,7 +74,10 @@ async def create_topics(
             for row in (await connection.request(request, CreateTopicsResponse)).topics
         }
 
-    return await scatter(client, topics, to_controller(client), send)
+    def weigh(name: str) -> int:
+        return 1 + max(topics[name].partitions, 1) + len(topics[name].configs)
+
+    return await scatter(client, topics, to_controller(client), send, weigh=weigh)
 
 
 async def _broker_defaults(client: KafkaClient) -> tuple[int, int]:
@@ -111,7 +114,7 @@ async def create_partitions(
         rows = (await connection.request(request, CreatePartitionsResponse)).results
         return {row.name: change_outcome(None, row.error_code, row.error_message) for row in rows}
 
-    return await scatter(client, counts, to_controller(client), send)
+    return await scatter(client, counts, to_controller(client), send, weigh=counts.__getitem__)
 
 
 async def wait_for_leaders(client: KafkaClient, counts: Mapping[str, int]) -> None:

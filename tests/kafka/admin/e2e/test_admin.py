@@ -171,3 +171,21 @@ def test_a_conflict_after_a_lost_response_names_its_possible_cause(cluster, monk
 def test_errors_that_nobody_reads_give_a_warning():
     with pytest.warns(RuntimeWarning, match="never read"):
         Results({"t": BrokerError(ErrorCode.INVALID_CONFIG)})
+
+
+def test_large_changes_take_several_requests(cluster, monkeypatch):
+    """A KRaft controller refuses a request that needs too many metadata records."""
+    request, sizes = BrokerConnection.request, []
+
+    def count(self, message, *arguments, **options):
+        if isinstance(message, CreateTopicsRequest):
+            sizes.append(sum(1 + topic.num_partitions + len(topic.configs) for topic in message.topics))
+        return request(self, message, *arguments, **options)
+
+    async def test(client):
+        wanted = {f"large-{number}": NewTopic(98, 1, {"retention.ms": "-1"}) for number in range(101)}
+        assert (await topics.create_topics(client, wanted, validate_only=True)).complete().keys() == wanted.keys()
+
+    monkeypatch.setattr(BrokerConnection, "request", count)
+    run(cluster, test)
+    assert 0 < max(sizes) <= 10_000

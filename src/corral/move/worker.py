@@ -241,6 +241,9 @@ class Worker:
                 log.warning("%s", message)
 
     async def _work(self, context: CopyContext, source: MoveClient, target: MoveClient) -> None:
+        # Without a report, `status` takes this run for one that was killed.
+        with suppress(ClientError):
+            await self._report(target)
         serving = [asyncio.create_task(self._serve(slot, context)) for slot in range(SLOTS)]
         others = [asyncio.create_task(self._keep_reporting(target))]
         ending: list[asyncio.Task[object]] = [asyncio.create_task(self._stopped.wait())]

@@ -113,6 +113,7 @@ def test_a_following_run_suspends_time_rules_and_refuses_records_of_a_new_topic(
     def replace_topic():
         wait_until(lambda: worker.counts.records["live"] == 10)
         assert settings_of(target, "live")["message.timestamp.before.max.ms"] != "60000"
+        assert ("worker", "live") in {key[:2] for key in with_client(endpoint(target), read_state).entries}
         delete_topic(source, "live")
         source.create_topic("live")
         write(source, "live", range(100, 125))

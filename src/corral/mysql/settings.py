@@ -105,6 +105,15 @@ class TaskSettings:
         return self.topics is not None or self.webhook is not None
 
     @property
+    def patterns(self) -> list[list[str]]:
+        """What names tables and columns. It is checked again when it changes, but not when the tables do."""
+        selection = self.selection
+        renames = [f"{old}={new}" for old, new in sorted(selection.renamed.items())]
+        return list(
+            map(list, (selection.include, selection.exclude, selection.hidden, renames, [self.newest_by or ""]))
+        )
+
+    @property
     def replica_id(self) -> int:
         """The number of the task among the replicas of the source.
 

@@ -109,6 +109,17 @@ def test_run_refuses_what_check_refuses(shop: Shop) -> None:
         pytest.raises(ReplicationError, match="matches no column"),
     ):
         task.fail()
+    shop.run("INSERT INTO t VALUES (1, 'secret')")
+    with shop.task(hidden=(f"{shop.name}.t.mail",)) as task:
+        task.catch_up()
+    for mistake in ({"hidden": (f"{shop.name}.t.email",)}, {"renamed": {f"{shop.name}.t.email": "m"}}):
+        with shop.task(**mistake) as task, pytest.raises(ReplicationError, match="no column"):
+            task.fail()
+    assert shop.at_target("SELECT * FROM @@.t") == ((1, None),)
+    # Settings that were right do not stop a task when the table changes.
+    shop.run("ALTER TABLE t DROP mail")
+    with shop.task(hidden=(f"{shop.name}.t.mail",)) as task:
+        shop.assert_same(task, "t")
     shop.source.run("SET GLOBAL binlog_format = MIXED")
     try:
         with shop.task() as task, pytest.raises(ReplicationError, match="has binlog_format=MIXED: SET GLOBAL"):

@@ -25,7 +25,7 @@ from corral.mysql.source.start_position import read_position
 from corral.mysql.verify.comparison import compare
 from corral.testing import Broker
 from tests.support.interop.databases import PASSWORD, Database
-from tests.support.interop.replicated import LIMIT_S, Task, address, difference
+from tests.support.interop.replicated import LIMIT_S, Memory, Task, address, difference
 from tests.support.kafka.random_cluster import delete_records
 from tests.support.waiting import wait_until
 
@@ -729,6 +729,20 @@ def test_a_table_that_was_left_out_is_known_by_its_topic(broker, mariadb, mysql,
         writer.settings = settings
         with writer, pytest.raises(ReplicationError, match=r"has left out paused\.t"):
             reader.fail()
+
+
+def test_a_task_with_topics_refuses_a_later_mistake_in_hide(broker, mariadb, mysql):
+    reader = FromTopic(broker, mysql, "mistaken")
+    reader.notes = Memory()
+    mariadb.run("CREATE DATABASE mistaken", "CREATE TABLE mistaken.t (id INT PRIMARY KEY, v INT) SELECT 1 AS id")
+    writer = Task(mariadb, mariadb, "mistaken-writer", include=("mistaken",))
+    writer.settings = replace(writer.settings, topics=Topics(str(broker.address), "p"))
+    with reader, writer:
+        wait_for_rows(reader, reader.select, ((1,),))
+    for task in (reader, writer):
+        task.settings = replace(task.settings, selection=replace(task.settings.selection, hidden=("mistaken.t.w",)))
+        with task, pytest.raises(ReplicationError, match="matches no column"):
+            task.fail()
 
 
 def test_a_truncate_of_one_table_keeps_the_others_in_its_topic(broker, mariadb, mysql):

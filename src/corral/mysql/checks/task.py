@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from corral.mysql.servers import Address
     from corral.mysql.settings import TaskSettings, Topics
 
-__all__ = ["Finding", "check_filters", "check_task"]
+__all__ = ["Finding", "check_filters", "check_names", "check_task"]
 
 _ON_SOURCE: Final = ("REPLICATION SLAVE", "REPLICATION CLIENT")
 _ON_TARGET: Final = ("SELECT", "INSERT", "UPDATE", "DELETE", "CREATE", "ALTER", "DROP", "INDEX", "REFERENCES")
@@ -122,13 +122,18 @@ def _check_source(settings: TaskSettings, source: Source, connection: Any, names
     yield from _check_tables(settings, source, connection, names)
     for name in names:
         yield from check_time_format(source, name)
+    yield from check_names(settings, source, names)
+    yield from check_filters(settings, source, names)
+    yield from _check_cascades(settings, source, names)
+
+
+def check_names(settings: TaskSettings, source: Source, names: list[TableName]) -> Iterator[Finding]:
+    """Whether the source has the tables and columns that the settings name."""
     yield from _check_letter_case(settings.selection, source)
     yield from _check_column_names(settings.selection, source, names)
     yield from _check_hidden(settings.selection, source, names)
     if settings.newest_by is not None:
         yield from _check_newest_by(settings.newest_by, settings.selection, source, names)
-    yield from check_filters(settings, source, names)
-    yield from _check_cascades(settings, source, names)
 
 
 def _check_log_rights(settings: TaskSettings, source: Source, connection: Any) -> Iterator[Finding]:
@@ -238,9 +243,8 @@ def _check_hidden(selection: Selection, source: Source, names: list[TableName]) 
     for pattern in selection.hidden if names else ():
         alone = replace(selection, hidden=(pattern,))
         if not any(alone.hidden_columns(name, each) for name, each in columns.items()):
-            yield Finding(
-                _is_plain(pattern), f"hide: {pattern} matches no column that is copied", "correct hide or include"
-            )
+            remedy = "correct hide or include, or end the name with * if the column is not there at present"
+            yield Finding(_is_plain(pattern), f"hide: {pattern} matches no column that is copied", remedy)
 
 
 def _check_newest_by(column: str, selection: Selection, source: Source, names: list[TableName]) -> Iterator[Finding]:

@@ -65,7 +65,7 @@ class Pipeline:
         self._requested = snapshots
         self._is_selected = cache(settings.selection.has)
         self._statements = LoggedStatements(source, settings.selection, sink.checkpoint.temporary)
-        self._patterns = [list(settings.selection.include), list(settings.selection.exclude)]
+        self._patterns = settings.patterns
         self._skips = skips
         self._is_skipping = False
         self._is_deferred = False

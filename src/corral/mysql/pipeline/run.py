@@ -13,7 +13,7 @@ import pymysql
 from corral.mysql.binlog.events import Heartbeat
 from corral.mysql.binlog.stream import Stream
 from corral.mysql.checks.binlog import check_binlog, check_replica
-from corral.mysql.checks.task import check_filters, check_task
+from corral.mysql.checks.task import check_filters, check_names, check_task
 from corral.mysql.errors import ConflictError, HopelessError, PurgedError, ReplicationError, UnreachableError
 from corral.mysql.findings import raise_for_errors
 from corral.mysql.pipeline.delays import find_delay
@@ -185,9 +185,12 @@ class Replication:
         if sink.checkpoint.position is None and self._start is None:
             # Later, tables and privileges are judged when they are needed.
             raise_for_errors(check_task(settings))
-        elif sink.checkpoint.where != settings.selection.where:
-            # Before a table is dropped for its new snapshot.
-            raise_for_errors(check_filters(settings, source, source.tables(settings.selection)))
+        else:
+            # Before a table is dropped for its new snapshot, or a mistake in ``hide`` lets values through.
+            if sink.checkpoint.position is None or sink.checkpoint.patterns not in (None, settings.patterns):
+                raise_for_errors(check_names(settings, source, source.tables(settings.selection)))
+            if sink.checkpoint.where != settings.selection.where:
+                raise_for_errors(check_filters(settings, source, source.tables(settings.selection)))
         pipeline = Pipeline(context, sink, self._add_bytes, self._start, self._snapshots, skips=self._skips)
         stream = Stream(settings.source, pipeline.read_from, settings.replica_id, sink.describe)
         self._follow(opened, source, stream, pipeline)

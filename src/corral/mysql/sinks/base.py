@@ -32,7 +32,7 @@ class Checkpoint:
     read_from: Position | None = None
     """Before the oldest prepared XA transaction. A sink that keeps their rows only in memory must store it."""
     patterns: list[list[str]] | None = None
-    """``include`` and ``exclude`` at that time, if the sink stores them."""
+    """See :attr:`TaskSettings.patterns`; None if the previous run has not stored them."""
     where: Mapping[str, str] = field(default_factory=dict)
     """The filters on values that the rows of the sink have passed."""
     temporary: Sequence[str] = ()

@@ -116,7 +116,7 @@ class RecordSink(Sink):
         """With ``include`` and ``exclude`` of the previous run."""
         if self.checkpoint.patterns is None:
             return self._selection
-        include, exclude = map(tuple, self.checkpoint.patterns)
+        include, exclude = map(tuple, self.checkpoint.patterns[:2])
         return replace(self._selection, include=include, exclude=exclude)
 
     def _list_copied(self) -> list[TableName]:

@@ -106,13 +106,14 @@ def read_positions(run: Callable[[str], Any], table: TableName) -> dict[str, Pos
     tasks = {task for (task,) in _select(run, f"SELECT task FROM {_COPIES} WHERE {where}")}
     # A task that is behind has yet to learn of new tables.
     selections = _select(run, f"SELECT task, patterns FROM {_SELECTIONS}")
-    tasks.update(task for task, patterns in selections if _parse_selection(patterns).has(table))
+    tasks.update(task for task, patterns in selections if selection_of(json.loads(patterns)).has(table))
     rows = _select(run, f"SELECT name, position FROM {_TASKS} WHERE position IS NOT NULL")
     return {name.decode(): Position.from_json(position) for name, position in rows if name in tasks}
 
 
-def _parse_selection(patterns: bytes) -> Selection:
-    include, exclude, hidden = map(tuple, json.loads(patterns))
+def selection_of(patterns: list[list[str]]) -> Selection:
+    """The tables and columns that a run with these :attr:`TaskSettings.patterns` has copied."""
+    include, exclude, hidden = map(tuple, patterns[:3])
     return Selection(include, exclude, hidden=hidden)
 
 
@@ -212,15 +213,14 @@ class CheckpointStore:
         rows = query(connection, f"SELECT position FROM {_TASKS} WHERE name = {self._task}")
         return Position.from_json(rows[0][0]) if rows and rows[0][0] else None
 
-    def read_selection(self, connection: Connection[Any]) -> Selection | None:
+    def read_patterns(self, connection: Connection[Any]) -> list[list[str]] | None:
         """Which tables and columns the last run has followed; None if it has not told."""
         rows = query(connection, f"SELECT patterns FROM {_SELECTIONS} WHERE task = {self._task}")
-        return _parse_selection(rows[0][0]) if rows else None
+        return json.loads(rows[0][0]) if rows else None
 
-    def selection_statement(self, selection: Selection) -> bytes:
-        """The statement that stores what :meth:`read_selection` gives."""
-        patterns = text_literal(json.dumps([selection.include, selection.exclude, selection.hidden]))
-        return f"REPLACE INTO {_SELECTIONS} VALUES ({self._task}, {patterns})".encode()
+    def patterns_statement(self, patterns: list[list[str]]) -> bytes:
+        """The statement that stores what :meth:`read_patterns` gives."""
+        return f"REPLACE INTO {_SELECTIONS} VALUES ({self._task}, {text_literal(json.dumps(patterns))})".encode()
 
     def position_statement(self, position: Position, pending: PendingChange | None) -> bytes:
         """The statement that stores a position. It must meet one row, or there is a newer runner."""

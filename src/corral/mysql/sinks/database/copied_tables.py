@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.changes import parse_statement
 from corral.mysql.servers import quoted, text_literal
+from corral.mysql.sinks.database.checkpoints import selection_of
 from corral.mysql.source.snapshot import Phase, TableState
 
 if TYPE_CHECKING:
@@ -91,7 +92,7 @@ class CopiedTables:
 
     # Which tables came from the source. A change is stored with the next commit, unless a method says otherwise.
 
-    def reconcile(self, *, fills_empty: bool) -> None:
+    def reconcile(self, patterns: list[list[str]], *, fills_empty: bool) -> None:
         """At the start of a run: compare with the settings and with the tables that the target has. This commits.
 
         With ``fills_empty``, an empty table that a person has prepared for a newly included one gets a snapshot, and
@@ -107,7 +108,8 @@ class CopiedTables:
         existing = self._target.existing(targets.values())
         for name in [name for name in self._complete if targets[name] not in existing or not self._selection.has(name)]:
             self.forget(name)
-        before = (self._target.stored_selection() if fills_empty else None) or self._selection
+        stored = self._target.stored_patterns() if fills_empty else None
+        before = selection_of(stored) if stored else self._selection
         for name in candidates:
             if targets[name] not in existing or name in self._complete:
                 continue
@@ -125,7 +127,7 @@ class CopiedTables:
                 )
         if before.hidden != self._selection.hidden:
             self._discard_with_other_hidden_columns(before)
-        self._target.store_selection()
+        self._target.store_patterns(patterns)
         self._target.commit()
         self._adjustments.adjust_all(self._complete)
 

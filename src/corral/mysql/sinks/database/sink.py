@@ -74,7 +74,7 @@ class DatabaseSink(Sink):
     def open(self) -> None:
         checkpoint = self._target.take_over()
         self._temporary: Sequence[str] = [key for _, data in self.kept(_TEMPORARY) for key in json.loads(data)]
-        self.checkpoint = replace(checkpoint, temporary=self._temporary)
+        self.checkpoint = replace(checkpoint, patterns=self._target.stored_patterns(), temporary=self._temporary)
         self._where = self.checkpoint.where
         self._tables.load(self.checkpoint.tables)
         self._source.add_earlier_keys = self._cascades.add_keys_of_target
@@ -92,7 +92,7 @@ class DatabaseSink(Sink):
                 self._target.change_schema(f"CREATE DATABASE IF NOT EXISTS {database} COLLATE {collation}")
             self._tables.store_pending()
         if not self.is_recovering:
-            self._tables.reconcile(fills_empty=self._added is not None)
+            self._tables.reconcile(self._settings.patterns, fills_empty=self._added is not None)
 
     def close(self) -> None:
         self._target.close()
@@ -108,7 +108,7 @@ class DatabaseSink(Sink):
                 # This DDL was run at the target first.
                 self._source.forget_schemas()
                 self._target.forget_schemas()
-                self._tables.reconcile(fills_empty=False)
+                self._tables.reconcile(self._settings.patterns, fills_empty=False)
 
     def filter_batch(self, batch: Batch) -> None:
         self._offset = batch.offset

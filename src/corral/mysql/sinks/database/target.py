@@ -457,13 +457,13 @@ class Target:
         """Store the state of a table's snapshot with the transaction."""
         self._table_states.append(self._store.table_statement(table, state))
 
-    def stored_selection(self) -> Selection | None:
+    def stored_patterns(self) -> list[list[str]] | None:
         """Which tables and columns the last run has followed; None if it has not told."""
-        return self._store.read_selection(self._connection)
+        return self._store.read_patterns(self._connection)
 
-    def store_selection(self) -> None:
+    def store_patterns(self, patterns: list[list[str]]) -> None:
         """Store those of this run with the transaction."""
-        self._add(self._store.selection_statement(self._selection))
+        self._add(self._store.patterns_statement(patterns))
 
     def store_filters(self, where: Mapping[str, str]) -> None:
         """Store the filters on values with the transaction."""

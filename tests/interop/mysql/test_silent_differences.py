@@ -515,6 +515,38 @@ def test_names_tell_the_rename_of_a_temporary_table(mariadb, mysql, caplog):
     assert difference(mariadb, mysql, "names.a", "names.b", "names.c") == []
 
 
+def test_constraints_on_hidden_columns(mariadb, mysql):
+    mariadb.run(
+        "CREATE DATABASE bound",
+        "CREATE TABLE bound.t (id INT PRIMARY KEY, mail VARCHAR(9) NOT NULL, home POINT NOT NULL,"
+        " CONSTRAINT has_at CHECK (mail LIKE '%@%'), CONSTRAINT positive CHECK (id > 0))",
+        "INSERT INTO bound.t VALUES (1, 'a@b', POINT(1, 2))",
+    )
+    task = Task(mariadb, mysql, "bound", include=("bound",), hidden=("bound.t.mail", "bound.t.home"))
+    with task, pytest.raises(ReplicationError, match=r"bound\.t\.home is hidden.*allow NULL"):
+        task.catch_up()
+    mysql.run("ALTER TABLE bound.t MODIFY home POINT NULL")
+    with task:
+        task.catch_up()
+    assert mysql.run("SELECT * FROM bound.t") == ((1, "", None),)
+    assert mysql.run("SHOW CREATE TABLE bound.t")[0][1].count("NOT ENFORCED") == 1
+
+
+def test_generated_columns_are_computed_with_the_settings_of_the_source(mariadb, mysql):
+    mariadb.run("SET GLOBAL div_precision_increment = 12")
+    try:
+        mariadb.run(
+            "CREATE DATABASE thirds",
+            "CREATE TABLE thirds.t (id INT PRIMARY KEY, third DOUBLE AS (id / 3) STORED)",
+            "INSERT INTO thirds.t (id) VALUES (1)",
+        )
+        with Task(mariadb, mysql, "thirds", include=("thirds",)) as task:
+            task.catch_up()
+    finally:
+        mariadb.run("SET GLOBAL div_precision_increment = DEFAULT")
+    assert mysql.run("SELECT * FROM thirds.t") == mariadb.run("SELECT * FROM thirds.t")
+
+
 def test_a_uuid_is_no_text(mariadb):
     mariadb.run("CREATE DATABASE ids")
     task = Task(mariadb, mariadb, "ids", include=("ids.a",), renamed={"ids.a": "b"})

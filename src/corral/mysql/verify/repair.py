@@ -53,6 +53,7 @@ class Repair:
                 self._source.collations,
                 is_two_way=settings.two_way,
                 selection=settings.selection,
+                source=self._source,
             )
         except BaseException:
             self._source.close()

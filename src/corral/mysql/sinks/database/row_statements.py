@@ -142,6 +142,11 @@ class RowWriter:
             if column.name in hidden:
                 if name in target.key:
                     raise ReplicationError(f"{target.name}.{name} cannot be hidden: it identifies the rows")
+                if other.kind in (Kind.GEOMETRY, Kind.VECTOR) and not other.is_nullable:
+                    raise ReplicationError(
+                        f"{target.name}.{name} is hidden, and its type has no empty value: allow NULL for it at the"
+                        " target, and start the task again"
+                    )
                 self._constants.append((quoted(name).encode(), _nothing(other)))
                 continue
             charset = _charset(column, other, collations)

@@ -56,6 +56,7 @@ class DatabaseSink(Sink):
             selection=selection,
             writers=1 if context.is_careful else settings.writers,
             merges=not context.is_careful,
+            source=source,
         )
         self._snapshot.reads_json_types = not target.server.is_mariadb
         self._target_name = cache(selection.target)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.definitions import column_tokens, show_create_table
 from corral.mysql.schema.selection import TableName
+from corral.mysql.schema.statement_tokens import read_tokens
 from corral.mysql.servers import quoted, text_literal
 
 if TYPE_CHECKING:
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
 
 _WITHOUT_TRANSACTIONS: Final = "MyISAM|Aria|MEMORY|CSV|ARCHIVE"
 _ENGINE: Final = re.compile(rf"^\) .*?\bENGINE=({_WITHOUT_TRANSACTIONS})\b", re.MULTILINE)
+_ENFORCED: Final = re.compile(r"^  CONSTRAINT (`(?:[^`]|``)+`) CHECK (\(.*\)),?$", re.MULTILINE)
 
 log = logging.getLogger("corral.replicator")
 
@@ -56,7 +58,11 @@ class TableAdjustments:
         definition = show_create_table(self._target.query, table)
         if schema is None or definition is None:
             return
-        for change, reason in (*self._hidden_keys(name, schema, definition), *self._generated(schema, definition)):
+        for change, reason in (
+            *self._hidden_keys(name, schema, definition),
+            *self._hidden_checks(name, definition),
+            *self._generated(schema, definition),
+        ):
             self._alter(table, change, reason)
         engine = _ENGINE.search(definition)
         if engine is None:
@@ -90,6 +96,14 @@ class TableAdjustments:
             )
             if line is not None and columns != schema.key and not constant.isdisjoint(columns):
                 yield f"DROP KEY {quoted(index)}, ADD {line[1]}", "a column of a unique key is hidden"
+
+    def _hidden_checks(self, name: TableName, definition: str) -> Iterator[tuple[str, str]]:
+        """An empty value may break a CHECK. Only MariaDB lets a session write without them."""
+        old_names = {new.lower(): old for old, new in self._selection.column_names(name).items()}
+        for check, condition in () if self._target.server.is_mariadb else _ENFORCED.findall(definition):
+            columns = [token.name.lower() for token in read_tokens(condition) if not token.word]
+            if self._selection.hidden_columns(name, [old_names.get(each, each) for each in columns]):
+                yield f"ALTER CHECK {check} NOT ENFORCED", "a column of a CHECK constraint is hidden"
 
     def _generated(self, schema: TableSchema, definition: str) -> Iterator[tuple[str, str]]:
         """The log does not tell the time zone of a row change, so the target stores such values as they come."""

@@ -66,6 +66,8 @@ _FOR_SCHEMA_CHANGES: Final = {
     "innodb_strict_mode": "'OFF'",
     "sql_generate_invisible_primary_key": "'OFF'",
 }
+_FOR_EXPRESSIONS: Final = ("div_precision_increment", "default_week_format", "lc_time_names")
+"""They change the values of generated columns, and the binlog has none of them for a row."""
 _PRIVILEGED: Final = {
     "default_collation_for_utf8mb4": logging.WARNING,
     "explicit_defaults_for_timestamp": logging.WARNING,
@@ -95,6 +97,7 @@ class Target:
         writers: int = 1,
         selection: Selection | None = None,
         merges: bool = True,
+        source: Source | None = None,
     ) -> None:
         """
         Args:
@@ -108,8 +111,14 @@ class Target:
             selection: which columns are hidden, or have other names.
             writers: how many transactions are applied at once, as long as no rule for conflicts needs their order.
             merges: whether several updates or deletes may share a statement, in which the server chooses their order.
+            source: the server with whose global settings generated columns are computed.
         """
         self._address = address
+        values = source.query(f"SELECT @@{', @@'.join(_FOR_EXPRESSIONS)}")[0] if source else ()
+        self._for_expressions = "".join(
+            f", {name} = {int(value) if value.isdigit() else text_literal(value.decode())}"
+            for name, value in zip(_FOR_EXPRESSIONS, values, strict=False)
+        )
         self._connection = self._connect()
         self._schema_connection: Any = None
         """The session of the schema change that is running."""
@@ -153,7 +162,7 @@ class Target:
             connection,
             f"SET SESSION time_zone = '+00:00', innodb_lock_wait_timeout = {_LOCK_WAIT_S},"
             " foreign_key_checks = 1, character_set_results = NULL, sql_safe_updates = 0, sql_auto_is_null = 0,"
-            f" sql_quote_show_create = 1, {VARIABLE} = 1"
+            f" sql_quote_show_create = 1, {VARIABLE} = 1{self._for_expressions}"
             # The source has judged the rows, and may have done so without its checks.
             " /*M!100201 , check_constraint_checks = 0 */",
         )

@@ -547,6 +547,21 @@ def test_generated_columns_are_computed_with_the_settings_of_the_source(mariadb,
     assert mysql.run("SELECT * FROM thirds.t") == mariadb.run("SELECT * FROM thirds.t")
 
 
+def test_conversions_in_which_the_kinds_of_server_differ(mariadb, mysql, caplog):
+    mysql.run(
+        "CREATE DATABASE converted",
+        "CREATE TABLE converted.t (id INT PRIMARY KEY, n VARCHAR(9), d TEXT)",
+        """INSERT INTO converted.t VALUES (1, '1.5', '{"b":1,"a":2}')""",
+    )
+    with Task(mysql, mariadb, "converted", include=("converted",)) as task:
+        task.catch_up()
+        for change in ("CHANGE COLUMN N m INT", "MODIFY d JSON", "MODIFY d JSON NOT NULL, MODIFY m BIGINT"):
+            mysql.run(f"ALTER TABLE converted.t {change}")
+            task.catch_up()
+            assert mariadb.run("SELECT * FROM converted.t") == mysql.run("SELECT * FROM converted.t")
+    assert caplog.text.count("convert its values differently") == 2
+
+
 def test_a_uuid_is_no_text(mariadb):
     mariadb.run("CREATE DATABASE ids")
     task = Task(mariadb, mariadb, "ids", include=("ids.a",), renamed={"ids.a": "b"})

@@ -5,10 +5,13 @@ from __future__ import annotations
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
+from corral.mysql.binlog.tables import Kind
 from corral.mysql.schema.column_types import charset_name, outer_words
 from corral.mysql.servers import text_literal
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from corral.mysql.schema.changes import Statement
     from corral.mysql.schema.selection import Selection, TableName
     from corral.mysql.schema.statement_tokens import Token
@@ -28,6 +31,8 @@ _BEFORE_NAME: Final = frozenset(
     {"ADD", "COLUMN", "MODIFY", "CHANGE", "DROP", "AFTER", "TABLE", "KEY", "INDEX", "(", "."}
 )
 """SERIAL is a type, but also a common name."""
+
+_INTEGERS: Final = frozenset({"TINYINT", "SMALLINT", "MEDIUMINT", "INT", "INTEGER", "BIGINT", "BOOL", "BOOLEAN"})
 
 
 class UnrepeatableChanges:
@@ -59,6 +64,8 @@ class UnrepeatableChanges:
         schema = self._target.schema(self._selection.target(name))
         if schema is None:
             return None
+        if self._converts_differently(statement, schema):
+            return "MySQL and MariaDB convert its values differently"
         hidden = self._hidden(name, schema)
         if _has_other_default(statement, set(hidden)):
             return "a new column was filled by an expression that gives other values at the target"
@@ -72,6 +79,22 @@ class UnrepeatableChanges:
         if (removes_duplicates and hidden) or (is_constant and statement.has_words("UNIQUE")):
             return "a unique key may have a hidden column"
         return self._of_foreign_keys(statement, has_same_engine=False)
+
+    def _converts_differently(self, statement: Statement, schema: TableSchema) -> bool:
+        """The text '1.5' becomes the integer 2 in MySQL, and 1 in MariaDB. Only MySQL rewrites what becomes JSON."""
+        if self._source.server.is_mariadb == self._target.server.is_mariadb:
+            return False
+        names = self._selection.column_names(statement.tables[0])
+        columns = {column.name.lower(): column for column in schema.columns}
+        for name, type_ in _new_types(statement):
+            old = columns.get(names.get(name, name).lower())
+            if old is not None and old.kind is Kind.STRING and type_ in _INTEGERS:
+                return True
+            # MariaDB's JSON is this type.
+            is_json = old is None or (old.data_type, old.collation) == ("longtext", "utf8mb4_bin")
+            if type_ == "JSON" and self._target.server.is_mariadb and not is_json:
+                return True
+        return False
 
     def _hidden(self, name: TableName, schema: TableSchema) -> dict[str, bool]:
         """Whether each hidden column can be NULL, by its name at the source in small letters."""
@@ -109,6 +132,17 @@ def _default_charset(server: Source | Target, database: str) -> str | None:
         f" WHERE schema_name = {text_literal(database)}"
     )
     return charset_name(rows[0][0].decode()) if rows else None
+
+
+def _new_types(statement: Statement) -> Iterator[tuple[str, str]]:
+    """For each MODIFY and CHANGE: the column's old name in small letters, and the first word of its type."""
+    for index, token in enumerate(statement.tokens):
+        if token.word in ("MODIFY", "CHANGE"):
+            following = statement.tokens[index + 1 : index + 7]
+            rest = [each for each in following if each.word not in ("COLUMN", "IF", "EXISTS")]
+            at = 2 if token.word == "CHANGE" else 1
+            if len(rest) > at:
+                yield rest[0].name.lower(), rest[at].word
 
 
 def _has_other_default(statement: Statement, hidden: set[str]) -> bool:

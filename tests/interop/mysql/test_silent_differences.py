@@ -20,7 +20,7 @@ from corral.mysql.settings import Topics, read_task
 from corral.mysql.sinks.database.target import Target
 from corral.mysql.sinks.database.triggers import check_triggers
 from corral.mysql.source.database import Source
-from corral.mysql.source.log_identity import _creation_time
+from corral.mysql.source.log_identity import _creation_time, identify_log
 from corral.mysql.source.start_position import read_position
 from corral.mysql.verify.comparison import compare
 from corral.testing import Broker
@@ -158,6 +158,9 @@ def test_a_reset_is_found_without_the_file_of_the_checkpoint(request, kind, othe
 
     source.run(f"CREATE DATABASE {name}", f"CREATE TABLE {name}.t (id INT PRIMARY KEY)")
     reset_log(source)
+    with closing(Source(address(source))) as reader:
+        seen = identify_log(reader, address(source), reader.position(), 99)
+    assert seen.latest_s > seen.file_created
     with Task(source, target, name, include=(name,)) as task:
         task.catch_up()
         source.run("SET timestamp = UNIX_TIMESTAMP() - 1", inserts[0])

@@ -48,6 +48,7 @@ def identify_log(source: Source, address: Address, position: Position, replica_i
         if created == int(now_s):
             # A reset within this second would make a file with the same time.
             time.sleep(1.05 - now_s % 1)
+            now_s = int(now_s) + 1
             created = _creation_time(address, position, replica_id)
         is_reset = position.file_created not in (0, created)
     else:

@@ -127,11 +127,20 @@ def _check_source(settings: TaskSettings, source: Source, connection: Any, names
     yield from _check_cascades(settings, source, names)
 
 
-def check_names(settings: TaskSettings, source: Source, names: list[TableName]) -> Iterator[Finding]:
-    """Whether the source has the tables and columns that the settings name."""
+def check_names(
+    settings: TaskSettings, source: Source, names: list[TableName], checked: list[list[str]] | None = None
+) -> Iterator[Finding]:
+    """Whether the source has the tables and columns that the settings name.
+
+    Columns in ``checked``, the patterns of an earlier run, were right then. Their tables may be excluded now.
+    """
+    selection, known = settings.selection, {name for each in (checked or [])[2:4] for name in each}
+    hidden = tuple(pattern for pattern in selection.hidden if pattern not in known)
+    tables = {old.rpartition(".")[0] for old, new in selection.renamed.items() if f"{old}={new}" not in known}
+    renamed = {old: new for old, new in selection.renamed.items() if old.rpartition(".")[0] in tables}
     yield from _check_letter_case(settings.selection, source)
-    yield from _check_column_names(settings.selection, source, names)
-    yield from _check_hidden(settings.selection, source, names)
+    yield from _check_column_names(replace(selection, renamed=renamed), source, names)
+    yield from _check_hidden(replace(selection, hidden=hidden), source, names)
     if settings.newest_by is not None:
         yield from _check_newest_by(settings.newest_by, settings.selection, source, names)
 

@@ -72,11 +72,11 @@ class TopicReplication(Replication):
         )
         self._sides = [("target", settings.target, target)]
         start = target.take_over().position
-        patterns, checked = json.dumps(settings.patterns), self._notes.read() if self._notes else ""
-        if start is None or checked not in ("", patterns):
+        hidden, checked = json.dumps(settings.selection.hidden), self._notes.read() if self._notes else ""
+        if start is None or (checked and not set(settings.selection.hidden) <= set(json.loads(checked))):
             raise_for_errors(check_task(settings))
-        if self._notes and checked != patterns:
-            self._notes.write(patterns, now=True)
+        if self._notes and checked != hidden:
+            self._notes.write(hidden, now=True)
         required = {"group.id": f"corral-replicator-{settings.name}", "enable.partition.eof": True}
         try:
             defaults = {"queued.max.messages.kbytes": _PREFETCH_KB, "fetch.queue.backoff.ms": 10}

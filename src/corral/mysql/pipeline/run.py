@@ -187,8 +187,9 @@ class Replication:
             raise_for_errors(check_task(settings))
         else:
             # Before a table is dropped for its new snapshot, or a mistake in ``hide`` lets values through.
-            if sink.checkpoint.position is None or sink.checkpoint.patterns not in (None, settings.patterns):
-                raise_for_errors(check_names(settings, source, source.tables(settings.selection)))
+            checked = sink.checkpoint.patterns
+            if sink.checkpoint.position is None or checked not in (None, settings.patterns):
+                raise_for_errors(check_names(settings, source, source.tables(settings.selection), checked))
             if sink.checkpoint.where != settings.selection.where:
                 raise_for_errors(check_filters(settings, source, source.tables(settings.selection)))
         pipeline = Pipeline(context, sink, self._add_bytes, self._start, self._snapshots, skips=self._skips)

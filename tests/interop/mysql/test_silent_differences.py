@@ -535,6 +535,25 @@ def test_constraints_on_hidden_columns(mariadb, mysql):
     assert mysql.run("SHOW CREATE TABLE bound.t")[0][1].count("NOT ENFORCED") == 1
 
 
+def test_a_table_without_a_key_whose_columns_are_all_hidden(mariadb, mysql):
+    mariadb.run("CREATE DATABASE blank", "CREATE TABLE blank.t (mail VARCHAR(9))")
+    with Task(mariadb, mysql, "blank", include=("blank",), hidden=("blank.t.mail",)) as task:
+        task.catch_up()
+        mariadb.run("INSERT INTO blank.t VALUES ('a'), ('b'), ('c')", "DELETE FROM blank.t WHERE mail = 'b'")
+        task.catch_up()
+    assert mysql.run("SELECT * FROM blank.t") == ((None,), (None,))
+
+
+def test_oracles_sysdate_needs_no_parentheses(mariadb, caplog):
+    mariadb.run("CREATE DATABASE dated", "CREATE TABLE dated.a (id INT PRIMARY KEY) SELECT 1 AS id")
+    with Task(mariadb, mariadb, "dated", include=("dated.a",), renamed={"dated.a": "b"}) as task:
+        task.catch_up()
+        mariadb.run("SET sql_mode = ORACLE", "ALTER TABLE dated.a ADD at DATETIME(6) DEFAULT SYSDATE")
+        task.catch_up()
+    assert "gives other values at the target" in caplog.text
+    assert mariadb.run("SELECT * FROM dated.b") == mariadb.run("SELECT * FROM dated.a")
+
+
 def test_generated_columns_are_computed_with_the_settings_of_the_source(mariadb, mysql):
     mariadb.run("SET GLOBAL div_precision_increment = 12")
     try:

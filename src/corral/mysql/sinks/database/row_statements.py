@@ -349,7 +349,8 @@ class RowWriter:
             elif row[each.index] == 0:
                 tests.append(b"ATAN2(%s, -1) < 0" % each.name)
         order = b", ".join(test + b" DESC" for test in tests)
-        return b" AND ".join(parts) + (b" ORDER BY " + order if order else b"") + b" LIMIT 1"
+        # If all columns are hidden, the rows are alike.
+        return b" AND ".join(parts or [b"TRUE"]) + (b" ORDER BY " + order if order else b"") + b" LIMIT 1"
 
 
 def _is_inserted(each: _Field) -> bytes:

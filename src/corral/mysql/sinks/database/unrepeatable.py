@@ -22,11 +22,12 @@ if TYPE_CHECKING:
     from corral.mysql.source.database import Source
 
 _FUNCTIONS: Final = frozenset(
-    {"UUID", "UUID_SHORT", "UUID_V4", "UUID_V7", "SYS_GUID", "RAND", "RANDOM_BYTES", "SYSDATE", "CONNECTION_ID"}
+    {"UUID", "UUID_SHORT", "UUID_V4", "UUID_V7", "SYS_GUID", "RAND", "RANDOM_BYTES", "CONNECTION_ID"}
     | {"USER", "SESSION_USER", "SYSTEM_USER", "DATABASE", "SCHEMA", "VERSION"}
 )
 """Functions that give other values at the target."""
-_OF_THE_SESSION: Final = frozenset({"@", "CURRENT_USER", "CURRENT_ROLE"})
+_WITHOUT_PARENTHESES: Final = frozenset({"@", "CURRENT_USER", "CURRENT_ROLE", "SYSDATE"})
+"""The same, but they need no parentheses. For SYSDATE, that holds in MariaDB."""
 _BEFORE_NAME: Final = frozenset(
     {"ADD", "COLUMN", "MODIFY", "CHANGE", "DROP", "AFTER", "TABLE", "KEY", "INDEX", "(", "."}
 )
@@ -152,7 +153,7 @@ def _has_other_default(statement: Statement, hidden: set[str]) -> bool:
             continue
         if any(each.is_sequence for each in statement.mentions) or any(
             (before.word in _FUNCTIONS and token.word == "(")
-            or token.word in _OF_THE_SESSION
+            or token.word in _WITHOUT_PARENTHESES
             or (token.name.lower() in hidden and before.word != "AFTER")
             for before, token in pairwise(tokens[words.index("DEFAULT") :])
         ):

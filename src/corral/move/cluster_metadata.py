@@ -131,10 +131,12 @@ class MetadataCopy:
 
     async def _copy_acls(self) -> None:
         bindings = await describe_acls(self._source, Filter())
-        refused: Mapping[AclBinding, ClientError] = {}
-        if bindings and not self._is_dry_run:
-            # One request, because this user may be unable to add more once the cluster resource has ACLs.
-            refused = (await create_acls(self._target, bindings)).split()[1]
+        refused: dict[AclBinding, ClientError] = {}
+        if not self._is_dry_run:
+            # Last and in one request, because this user may be unable to add more once the cluster resource has ACLs.
+            for is_last in (False, True):
+                part = [each for each in bindings if (each.pattern.resource_type == ResourceType.CLUSTER) == is_last]
+                refused |= (await create_acls(self._target, part, at_once=is_last)).split()[1]
         self._items += [Item(_describe(binding), str(refused.get(binding, ""))) for binding in bindings]
         if refused:
             self._errors.append(f"ACLs that the target has refused: {len(refused)}. Its users may have other access")

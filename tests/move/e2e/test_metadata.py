@@ -3,6 +3,9 @@
 from click.testing import CliRunner
 
 from corral.cli.main import corral
+from corral.kafka.admin import results
+from corral.kafka.admin.acls import AclBinding
+from corral.kafka.security.acls import Entry, Operation, Pattern, PatternType, Permission, ResourceType
 from corral.move import cluster_metadata
 from corral.testing import Broker
 from tests.support.move.commands import create, run, write
@@ -58,3 +61,13 @@ def test_a_group_without_configs_is_no_error_but_what_acls_forbid_is(monkeypatch
         output = run((source, target), "shown", "verify", status=1, has_topic=False)
         assert "Error: hidden is not compared" in output
         assert f"Warning: not compared: {source.address} has no topic misspelt" in output
+
+        # The first ACL of the cluster shuts this user out, and the others need several requests.
+        async def describe(*_):
+            entries = [Entry(f"User:{name}", "*", Operation.ALL, Permission.ALLOW) for name in ("ann", "bob")]
+            resources = (ResourceType.CLUSTER, "kafka-cluster"), (ResourceType.TOPIC, "last")
+            return [AclBinding(Pattern(*each, PatternType.LITERAL), entry) for each in resources for entry in entries]
+
+        monkeypatch.setattr(cluster_metadata, "describe_acls", describe)
+        monkeypatch.setattr(results, "_METADATA_RECORDS", 1)
+        assert run((target, source), "move", "metadata", has_topic=False).count("Copied: ACL") == 4

@@ -70,8 +70,10 @@ async def describe_acls(client: KafkaClient, wanted: Filter) -> list[AclBinding]
     ]
 
 
-async def create_acls(client: KafkaClient, bindings: Iterable[AclBinding]) -> Results[AclBinding, None]:
-    """Add ACLs. One that exists is no error."""
+async def create_acls(
+    client: KafkaClient, bindings: Iterable[AclBinding], *, at_once: bool = False
+) -> Results[AclBinding, None]:
+    """Add ACLs. One that exists is no error. ``at_once``: in one request, however many they are."""
 
     async def send(connection: BrokerConnection, batch: list[AclBinding]) -> dict[AclBinding, ClientError | None]:
         creations = [
@@ -91,7 +93,7 @@ async def create_acls(client: KafkaClient, bindings: Iterable[AclBinding]) -> Re
             binding: outcome(None, row.error_code, row.error_message) for binding, row in zip(batch, rows, strict=False)
         }
 
-    return await scatter(client, bindings, to_controller(client), send, weigh=lambda _: 1)
+    return await scatter(client, bindings, to_controller(client), send, weigh=None if at_once else lambda _: 1)
 
 
 async def delete_acls(client: KafkaClient, filters: Iterable[Filter]) -> Results[Filter, list[AclBinding]]:

@@ -43,6 +43,8 @@ _KNOWS_STABLE: Final = 7
 _BATCHES_GROUPS: Final = 8
 """The first version of OffsetFetch with several groups (KIP-709)."""
 _GROUPS_PER_REQUEST: Final = 500
+_WEIGHT_BYTES: Final = 200
+"""So much text counts as another record."""
 
 
 class GroupOffset(NamedTuple):
@@ -153,7 +155,11 @@ async def alter_group_offsets(
             for partition, code in codes.items()
         }
 
-    return await scatter(client, offsets, route, send)
+    def weigh(partition: TopicPartition) -> int:
+        # The coordinator writes the offsets of a request as one batch, which must not exceed max.message.bytes.
+        return 1 + len(f"{group.name}{partition.topic}{offsets[partition].metadata}".encode()) // _WEIGHT_BYTES
+
+    return await scatter(client, offsets, route, send, weigh=weigh)
 
 
 async def _write_committed(connection: BrokerConnection, name: str, offsets: GroupOffsets) -> dict[TopicPartition, int]:

@@ -58,4 +58,4 @@ async def alter_quotas(
         response = await connection.request(request, AlterClientQuotasResponse)
         return {_entity(row.entity): outcome(None, row.error_code, row.error_message) for row in response.entries}
 
-    return await scatter(client, changes, to_controller(client), send)
+    return await scatter(client, changes, to_controller(client), send, weigh=lambda entity: len(changes[entity]))

@@ -18,6 +18,8 @@ from corral.kafka.client.connection import BrokerConnection
 from corral.kafka.client.errors import BrokerError, DisconnectedError, UnavailableError
 from corral.kafka.client.properties import ClientProperties
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.configs import AlterClientQuotasRequest
+from corral.kafka.protocol.messages.offsets import OffsetCommitRequest
 from corral.kafka.protocol.messages.topics import CreateTopicsRequest
 from corral.kafka.protocol.partitions import LATEST, TopicPartition
 from corral.testing import Cluster
@@ -189,3 +191,28 @@ def test_large_changes_take_several_requests(cluster, monkeypatch):
     monkeypatch.setattr(BrokerConnection, "request", count)
     run(cluster, test)
     assert 0 < max(sizes) <= 10_000
+
+
+def test_many_quotas_and_offsets_take_several_requests(cluster, monkeypatch):
+    """Kafka takes 10,000 quotas in a request, and offsets that fit into one batch."""
+    request, limits, sizes = BrokerConnection.request, [], []
+
+    def count(self, message, *arguments, **options):
+        if isinstance(message, AlterClientQuotasRequest):
+            limits.append(sum(len(entry.ops) for entry in message.entries))
+            message.entries = []
+        if isinstance(message, OffsetCommitRequest):
+            sizes.append(sum(len(row.committed_metadata) for topic in message.topics for row in topic.partitions))
+            message.topics = []
+        return request(self, message, *arguments, **options)
+
+    async def test(client):
+        rates = {"producer_byte_rate": 1e6, "consumer_byte_rate": 1e6}
+        (await quotas.alter_quotas(client, {(("user", str(number)),): rates for number in range(5001)})).split()
+        stored = {TopicPartition("wide", number): GroupOffset(0, "m" * 4000) for number in range(300)}
+        (await group_offsets.alter_group_offsets(client, Group("wide"), stored)).split()
+
+    monkeypatch.setattr(BrokerConnection, "request", count)
+    run(cluster, test)
+    assert max(limits) <= 10_000 < sum(limits)
+    assert max(sizes) < 1 << 20 < sum(sizes)

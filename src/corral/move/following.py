@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from typing import TYPE_CHECKING, Any
+import zlib
+from typing import TYPE_CHECKING, Any, Final
 
 from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.errors import ErrorCode
@@ -27,6 +28,9 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
     from corral.move.plan import Plan
     from corral.move.state import Entries
+
+_QUOTA_PARTS: Final = 64
+"""The quotas are spread over so many state records, because thousands would not fit into one."""
 
 log = logging.getLogger("corral.move")
 
@@ -47,7 +51,7 @@ class Following:
         self._name = name
         self._copies_acls = acls
         self._has_quotas = quotas
-        self._acls: list[object] = []
+        self._acls: set[object] = set()
 
     async def look(self, client: MoveClient, plan: Plan) -> dict[str, list[str]]:
         """Copy what has changed. Returns the changed settings of each topic. ``client`` leads to the target.
@@ -117,9 +121,16 @@ class Following:
             now = await fetch_quotas(source)
         if now is None:
             return
-        before = state.get(key)
-        changed = changes(before or {}, now)
-        if before is None and changed:
+        # Earlier releases kept all quotas under the key that now only says that they were copied once.
+        before = dict(state.get(key, {}))
+        parts: dict[tuple[str, ...], dict[str, float]] = {(*key, str(part)): {} for part in range(_QUOTA_PARTS)}
+        for part in parts:
+            before |= state.get(part, {})
+        changed = changes(before, now)
+        for name, value in now.items():
+            parts[*key, str(zlib.crc32(name.encode()) % _QUOTA_PARTS)][name] = value
+        news |= {part: quotas for part, quotas in parts.items() if quotas != state.get(part, {})}
+        if key not in state and changed:
             there = await fetch_quotas(client) or {}
             for name in changed.keys() & there.keys():
                 if changed.pop(name) != there[name]:
@@ -127,12 +138,12 @@ class Following:
         if changed:
             await apply_quotas(client, changed)
             log.info("%d quotas copied", len(changed))
-        if now != before:
-            news[key] = now
+        if state.get(key) != {}:
+            news[key] = {}
 
     def _copy_acls(self, plan: Plan) -> None:
         rules = read_acls(self._source, plan.topics.keys(), lambda: read_groups(self._source, plan.topics))
         new = [rule for rule in rules or () if rule not in self._acls]
         if new:
             copy_acls(self._target, new)
-            self._acls.extend(new)
+            self._acls.update(new)

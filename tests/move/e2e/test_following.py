@@ -9,14 +9,19 @@ import threading
 from typing import TYPE_CHECKING
 
 import pytest
-from confluent_kafka import Consumer
+from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions
 
 from corral.client import connect
 from corral.kafka.client.properties import ClientProperties
 from corral.move import sharing
+from corral.move.checkpoints.reports import write_report
+from corral.move.checkpoints.topic import create_progress_topic, read_state, write_state
 from corral.move.client import MoveClient, with_client
+from corral.move.following import Following
+from corral.move.plan import Plan
 from corral.move.quotas import apply_quotas, fetch_quotas
+from corral.move.state import Report, reports_in
 from corral.testing import Broker, Server
 from tests.support.move.commands import LIMIT_S, create, read, run, status, write
 from tests.support.move.following import following
@@ -76,6 +81,16 @@ def test_a_run_follows_changes(brokers: tuple[Broker, Broker]) -> None:
     output = run(brokers, "follow", "plan")
     assert "Copying takes at least" in output
     assert "Quotas to copy: 1" in output
+
+
+def test_refused_records_have_a_next_step(brokers: tuple[Broker, Broker]) -> None:
+    source, target = brokers
+    create(source, "keyless")
+    create(target, "keyless", 1, **{"cleanup.policy": "compact"})
+    producer = Producer({"bootstrap.servers": source.address})
+    producer.produce("keyless", b"value")
+    producer.flush()
+    assert "set cleanup.policy=delete" in run(brokers, "keyless", "run", "--once", status=1)
 
 
 async def check_sharing_by_target(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -246,3 +261,36 @@ def test_a_group_changes_over_under_load(brokers: tuple[Broker, Broker]) -> None
         wait_until(lambda: len(application.seen) >= written[0] - 10)
         application.stop()
     assert sorted(application.seen) == list(range(10, written[0]))
+
+
+def test_state_records_stay_small(brokers: tuple[Broker, Broker], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Neither all quotas nor all problems would fit into one. Earlier releases kept all quotas in one."""
+    there = ClientProperties(bootstrap_servers=brokers[1].address)
+    quotas = {f"{number:0200}": 1.0 for number in range(6000)}
+    applied: list[dict[str, float | None]] = []
+
+    async def fetch(client: MoveClient) -> dict[str, float]:
+        return {} if client.address == there.bootstrap_servers else dict(quotas)
+
+    async def apply(_: MoveClient, changed: dict[str, float | None]) -> None:
+        applied.append(changed)
+
+    async def check(client: MoveClient) -> None:
+        await write_state(client, {("quotas", "small"): {"kept": 1.0, "removed": 1.0}})
+        follower = Following(
+            ClientProperties(bootstrap_servers=brokers[0].address), there, "small", acls=False, quotas=True
+        )
+        expected = [{**quotas, "removed": None}, {"kept": 2.0}]
+        for value in (1.0, 2.0):
+            quotas["kept"] = value
+            await follower.look(client, Plan({}, {}, {}))
+        assert applied == expected
+        await write_report(client, "small", "worker", Report([], {}, list(quotas), []))
+        (report,) = reports_in((await read_state(client)).entries, "small")
+        assert "5901 more problems" in report.problems[-1]
+
+    monkeypatch.setattr("corral.move.following.fetch_quotas", fetch)
+    monkeypatch.setattr("corral.move.following.apply_quotas", apply)
+    monkeypatch.setattr("corral.move.state._SILENT_S", LIMIT_S)
+    create_progress_topic(there)
+    with_client(there, check)

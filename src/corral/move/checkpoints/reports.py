@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from corral.move.checkpoints.topic import write_state
 from corral.move.state import ACCEPTED, COMPACTED, ENDED, PATTERN, PROMOTED, STARTS, WORKER
@@ -15,12 +15,17 @@ if TYPE_CHECKING:
     from corral.move.client import MoveClient
     from corral.move.state import Loss, Report, Spans
 
+_PROBLEMS_MAX: Final = 100
+"""In a report. It is one record, and thousands of partitions can fail for the same reason."""
+
 
 async def write_report(target: MoveClient, move: str, worker: str, report: Report | None) -> None:
     """Store a report; None: the worker ends."""
     value: dict[str, Any] | None = None
     if report is not None:
         value = report._asdict() | {"at_ms": time.time_ns() // 1_000_000}
+        if (more := len(report.problems) - _PROBLEMS_MAX) > 0:
+            value["problems"] = [*report.problems[:_PROBLEMS_MAX], f"{more} more problems are in the log of {worker}"]
     await write_state(target, {(WORKER, move, worker): value})
 
 

@@ -36,10 +36,8 @@ SLOTS: Final = STATE_PARTITION
 id, so that a new worker fences the one before."""
 _SETTINGS: Final = {"cleanup.policy": "compact", "segment.bytes": str(16 << 20)}
 """Only closed segments are compacted, so they are small."""
-_STATE_RECORDS: Final = 200
-"""In one batch. The records of thousands of topics would exceed max.message.bytes."""
-_CHECKPOINT_BYTES: Final = 32 << 10
-"""In one batch, for the same reason."""
+_BATCH_BYTES: Final = 32 << 10
+"""The records of thousands of topics would exceed max.message.bytes in one batch."""
 
 
 def slot_of(topic: str, partition: int) -> int:
@@ -72,7 +70,7 @@ def checkpoint_batches(entries: Sequence[tuple[bytes, bytes | None]]) -> Iterato
     start = size = 0
     for stop, (key, value) in enumerate(entries, 1):
         size += len(key) + len(value or b"")
-        if size >= _CHECKPOINT_BYTES or stop == len(entries):
+        if size >= _BATCH_BYTES or stop == len(entries):
             yield keyed_batch(entries[start:stop], time.time_ns() // 1_000_000), stop - start
             start, size = stop, 0
 
@@ -153,8 +151,7 @@ async def write_state(client: MoveClient, entries: Mapping[tuple[str, ...], Any]
     # The client may be older than the partition's leader.
     client.invalidate()
     records = [(json.dumps(key).encode(), json.dumps(value).encode()) for key, value in entries.items()]
-    for start in range(0, len(records), _STATE_RECORDS):
-        batch = keyed_batch(records[start : start + _STATE_RECORDS], time.time_ns() // 1_000_000)
+    for batch, _ in checkpoint_batches(records):
         code = (await client.produce(TopicPartition(PROGRESS_TOPIC, STATE_PARTITION), batch)).error_code
         if code:
             raise UnavailableError(f"cannot write to {PROGRESS_TOPIC}: {BrokerError(code)}")

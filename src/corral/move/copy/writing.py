@@ -63,6 +63,12 @@ REFUSED: Final = {
     ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT,
 }
 """Errors that come again until a person changes something."""
+_ADVICE: Final[Mapping[int, str]] = {
+    ErrorCode.MESSAGE_TOO_LARGE: "; raise max.message.bytes of the topic there. If its compression.type makes the"
+    " broker unpack batches, set that to producer until they are copied",
+    ErrorCode.INVALID_RECORD: "; if a compacted topic has older records without keys, set cleanup.policy=delete,"
+    " retention.ms=-1 and retention.bytes=-1 there until they are copied",
+}
 _FORBIDDEN: Final = {
     ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
     ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
@@ -167,9 +173,7 @@ class Writer:
             ):
                 raise TimeRuleError(partition, f"{self._address} replaces or refuses timestamps (message.timestamp.*)")
             if result.error_code in REFUSED:
-                reason = str(BrokerError(result.error_code, result.error_message))
-                if result.error_code == ErrorCode.MESSAGE_TOO_LARGE:
-                    reason += "; raise max.message.bytes of the topic there"
+                reason = f"{BrokerError(result.error_code, result.error_message)}{_ADVICE.get(result.error_code, '')}"
                 raise PartitionError(partition, f"{self._address} refuses records: {reason}")
             self._check(result.error_code, result.error_message)
             copied.extend((partition, each) for each in batch.ranges(result.base_offset))

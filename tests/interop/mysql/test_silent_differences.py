@@ -555,7 +555,8 @@ def test_oracles_sysdate_needs_no_parentheses(mariadb, caplog):
 
 
 def test_generated_columns_are_computed_with_the_settings_of_the_source(mariadb, mysql):
-    mariadb.run("SET GLOBAL div_precision_increment = 12")
+    # MySQL lacks this locale.
+    mariadb.run("SET GLOBAL div_precision_increment = 12, lc_time_names = 'ka_GE'")
     try:
         mariadb.run(
             "CREATE DATABASE thirds",
@@ -565,7 +566,7 @@ def test_generated_columns_are_computed_with_the_settings_of_the_source(mariadb,
         with Task(mariadb, mysql, "thirds", include=("thirds",)) as task:
             task.catch_up()
     finally:
-        mariadb.run("SET GLOBAL div_precision_increment = DEFAULT")
+        mariadb.run("SET GLOBAL div_precision_increment = DEFAULT, lc_time_names = DEFAULT")
     assert mysql.run("SELECT * FROM thirds.t") == mariadb.run("SELECT * FROM thirds.t")
 
 

@@ -68,6 +68,7 @@ _FOR_SCHEMA_CHANGES: Final = {
 }
 _FOR_EXPRESSIONS: Final = ("div_precision_increment", "default_week_format", "lc_time_names")
 """They change the values of generated columns, and the binlog has none of them for a row."""
+_UNKNOWN_LOCALE: Final = 1649
 _PRIVILEGED: Final = {
     "default_collation_for_utf8mb4": logging.WARNING,
     "explicit_defaults_for_timestamp": logging.WARNING,
@@ -115,10 +116,7 @@ class Target:
         """
         self._address = address
         values = source.query(f"SELECT @@{', @@'.join(_FOR_EXPRESSIONS)}")[0] if source else ()
-        self._for_expressions = "".join(
-            f", {name} = {int(value) if value.isdigit() else text_literal(value.decode())}"
-            for name, value in zip(_FOR_EXPRESSIONS, values, strict=False)
-        )
+        self._for_expressions = {name: value.decode() for name, value in zip(_FOR_EXPRESSIONS, values, strict=False)}
         self._connection = self._connect()
         self._schema_connection: Any = None
         """The session of the schema change that is running."""
@@ -158,18 +156,33 @@ class Target:
 
     def _connect(self) -> Any:
         connection = connect(self._address, client_flag=CLIENT.FOUND_ROWS | CLIENT.MULTI_STATEMENTS)
-        query(
-            connection,
-            f"SET SESSION time_zone = '+00:00', innodb_lock_wait_timeout = {_LOCK_WAIT_S},"
-            " foreign_key_checks = 1, character_set_results = NULL, sql_safe_updates = 0, sql_auto_is_null = 0,"
-            f" sql_quote_show_create = 1, {VARIABLE} = 1{self._for_expressions}"
-            # The source has judged the rows, and may have done so without its checks.
-            " /*M!100201 , check_constraint_checks = 0 */",
-        )
+        try:
+            self._set_variables(connection)
+        except pymysql.MySQLError as error:
+            if error.args[0] != _UNKNOWN_LOCALE:
+                raise
+            # Few tables depend on it, so it is no reason to copy none.
+            locale = self._for_expressions.pop("lc_time_names")
+            log.warning("the target lacks lc_time_names=%s: generated names of days and months may differ", locale)
+            self._set_variables(connection)
         prepare_session(connection)
         # The library does not ask for it.
         connection.max_allowed_packet = int(query(connection, "SELECT @@max_allowed_packet")[0][0])
         return connection
+
+    def _set_variables(self, connection: Any) -> None:
+        for_expressions = "".join(
+            f", {name} = {value if value.isdigit() else text_literal(value)}"
+            for name, value in self._for_expressions.items()
+        )
+        query(
+            connection,
+            f"SET SESSION time_zone = '+00:00', innodb_lock_wait_timeout = {_LOCK_WAIT_S},"
+            " foreign_key_checks = 1, character_set_results = NULL, sql_safe_updates = 0, sql_auto_is_null = 0,"
+            f" sql_quote_show_create = 1, {VARIABLE} = 1{for_expressions}"
+            # The source has judged the rows, and may have done so without its checks.
+            " /*M!100201 , check_constraint_checks = 0 */",
+        )
 
     def _connect_writer(self) -> Any:
         connection = self._connect()

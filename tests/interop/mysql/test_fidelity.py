@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
@@ -126,6 +127,36 @@ def test_run_refuses_what_check_refuses(shop: Shop) -> None:
             task.fail()
     finally:
         shop.source.run("SET GLOBAL binlog_format = ROW")
+
+
+def test_dropped_columns_do_not_stop_an_upgrade(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:
+    shop.run("CREATE TABLE t (id INT PRIMARY KEY, mail TEXT, a INT)")
+    task = shop.task(hidden=(f"{shop.name}.t.mail",), renamed={f"{shop.name}.t.a": "b"})
+    with task:
+        task.catch_up()
+        shop.run("ALTER TABLE t DROP mail, DROP a")
+        task.catch_up()
+    # Earlier versions have stored no patterns, or only the first ones.
+    table, where = "corral_replicator.selections", f"WHERE task = '{task.settings.name}'"
+    patterns = json.dumps(task.settings.patterns[:3])
+    for key, earlier in enumerate((f"UPDATE {table} SET patterns = '{patterns}'", f"DELETE FROM {table}")):
+        assert "matches no column" not in caplog.text
+        shop.at_target(f"{earlier} {where}")
+        shop.run(f"INSERT INTO t VALUES ({key})")
+        with task:
+            shop.assert_same(task, "t")
+    assert "matches no column" in caplog.text
+
+
+def test_a_repair_refuses_a_mistake_in_hide(shop: Shop) -> None:
+    shop.run("CREATE TABLE t (id INT PRIMARY KEY, mail TEXT)", "INSERT INTO t VALUES (1, 'secret')")
+    mistaken = shop.task(hidden=(f"{shop.name}.t.email",)).settings
+    with shop.task(hidden=(f"{shop.name}.t.mail",)) as task:
+        task.catch_up()
+        (result,) = compare(mistaken, 0, lambda *_: None)
+        with closing(Repair(mistaken, LIMIT_S)) as repair, pytest.raises(ReplicationError, match="matches no column"):
+            repair.correct(result)
+    assert shop.at_target("SELECT * FROM @@.t") == ((1, None),)
 
 
 def test_a_log_without_the_changes_is_refused(shop: Shop, tmp_path: Any) -> None:

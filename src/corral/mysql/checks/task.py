@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import re
 from collections import Counter
 from contextlib import ExitStack, closing
@@ -37,13 +38,15 @@ if TYPE_CHECKING:
     from corral.mysql.servers import Address
     from corral.mysql.settings import TaskSettings, Topics
 
-__all__ = ["Finding", "check_filters", "check_names", "check_task"]
+__all__ = ["Finding", "check_filters", "check_names", "check_new_names", "check_task"]
 
 _ON_SOURCE: Final = ("REPLICATION SLAVE", "REPLICATION CLIENT")
 _ON_TARGET: Final = ("SELECT", "INSERT", "UPDATE", "DELETE", "CREATE", "ALTER", "DROP", "INDEX", "REFERENCES")
 _GRANT: Final = re.compile(r"GRANT (?P<rights>.+?) ON (?P<scope>\S+) TO ")
 _ALL: Final = "ALL PRIVILEGES"
 _DENIED: Final = (1044, 1045, 1142, 1227)
+
+log = logging.getLogger("corral.replicator")
 
 
 def check_task(settings: TaskSettings) -> list[Finding]:
@@ -143,6 +146,21 @@ def check_names(
     yield from _check_hidden(replace(selection, hidden=hidden), source, names)
     if settings.newest_by is not None:
         yield from _check_newest_by(settings.newest_by, settings.selection, source, names)
+
+
+def check_new_names(settings: TaskSettings, source: Source, stored: list[list[str]] | None) -> Iterator[Finding]:
+    """As :func:`check_names`, for a task that has run with the ``stored`` patterns.
+
+    Earlier versions have stored fewer of them, or none. Then a name without a column may be that of a dropped one, so
+    a mistake in ``hide`` is only a warning.
+    """
+    stored = stored or []
+    checked = [*stored, *settings.patterns[len(stored) :]]
+    if checked != settings.patterns:
+        yield from check_names(settings, source, source.tables(settings.selection), checked)
+    if settings.selection.hidden and not stored[2:]:
+        for finding in _check_hidden(settings.selection, source, source.tables(settings.selection)):
+            log.warning("task %s: %s: %s", settings.name, finding.problem, finding.remedy)
 
 
 def _check_log_rights(settings: TaskSettings, source: Source, connection: Any) -> Iterator[Finding]:

@@ -13,7 +13,7 @@ import pymysql
 from corral.mysql.binlog.events import Heartbeat
 from corral.mysql.binlog.stream import Stream
 from corral.mysql.checks.binlog import check_binlog, check_replica
-from corral.mysql.checks.task import check_filters, check_names, check_task
+from corral.mysql.checks.task import check_filters, check_names, check_new_names, check_task
 from corral.mysql.errors import ConflictError, HopelessError, PurgedError, ReplicationError, UnreachableError
 from corral.mysql.findings import raise_for_errors
 from corral.mysql.pipeline.delays import find_delay
@@ -187,9 +187,10 @@ class Replication:
             raise_for_errors(check_task(settings))
         else:
             # Before a table is dropped for its new snapshot, or a mistake in ``hide`` lets values through.
-            checked = sink.checkpoint.patterns
-            if sink.checkpoint.position is None or checked not in (None, settings.patterns):
-                raise_for_errors(check_names(settings, source, source.tables(settings.selection), checked))
+            if sink.checkpoint.position is None:
+                raise_for_errors(check_names(settings, source, source.tables(settings.selection)))
+            else:
+                raise_for_errors(check_new_names(settings, source, sink.checkpoint.patterns))
             if sink.checkpoint.where != settings.selection.where:
                 raise_for_errors(check_filters(settings, source, source.tables(settings.selection)))
         pipeline = Pipeline(context, sink, self._add_bytes, self._start, self._snapshots, skips=self._skips)

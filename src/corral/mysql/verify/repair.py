@@ -9,7 +9,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
 
+from corral.mysql.checks.task import check_new_names
 from corral.mysql.errors import ConflictError, ReplicationError
+from corral.mysql.findings import raise_for_errors
 from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.servers import quoted
 from corral.mysql.sinks.database.checkpoints import read_positions
@@ -67,8 +69,11 @@ class Repair:
     def correct(self, result: TableResult) -> int:
         """Correct the rows of a table. Returns how many were written; others were changed in the meantime.
 
-        Raises ReplicationError if the task is not running, or the opposite one of a two-way task.
+        Raises ReplicationError if the task is not running, or the opposite one of a two-way task, or if the settings
+        have a new name that the source lacks.
         """
+        # With a mistake in ``hide``, all rows differ, and would get the values.
+        raise_for_errors(check_new_names(self._settings, self._source, self._target.stored_patterns()))
         schema = self._source.schema(result.name)
         if schema is None:
             return 0

@@ -7,6 +7,7 @@ import json
 import logging
 import re
 from dataclasses import asdict, dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
@@ -215,7 +216,7 @@ class CheckpointStore:
 
     def read_patterns(self, connection: Connection[Any]) -> list[list[str]] | None:
         """Which tables and columns the last run has followed; None if it has not told."""
-        rows = query(connection, f"SELECT patterns FROM {_SELECTIONS} WHERE task = {self._task}")
+        rows = _select(partial(query, connection), f"SELECT patterns FROM {_SELECTIONS} WHERE task = {self._task}")
         return json.loads(rows[0][0]) if rows else None
 
     def patterns_statement(self, patterns: list[list[str]]) -> bytes:

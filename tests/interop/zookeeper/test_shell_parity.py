@@ -467,6 +467,11 @@ def run(shell: str, server: Server, arguments: Sequence[str] = (), script: str =
     return out, err, done.returncode
 
 
+def events_in(out: str) -> list[str]:
+    """New connections come last. In Apache's shell each session has its own thread, which can overtake the old one."""
+    return sorted(filter(None, EVENT.findall(out)), key=lambda event: "state:SyncConnected type:None" in event)
+
+
 def ask(shell: str, server: Server, lines: Sequence[str], *, print_watches: bool) -> Answers:
     """What a shell prints for each of the lines."""
     mark = "".join(f"{line}\n" for line in MARKS)
@@ -476,7 +481,7 @@ def ask(shell: str, server: Server, lines: Sequence[str], *, print_watches: bool
     answers, complaints = MARK.split(EVENT.sub("", out)), ERROR_MARK.split(err)
     assert len(answers) == len(complaints) == len(lines) + 2
     # In which order the kinds of watches go that are removed at once is chance with Apache's shell.
-    runs = groupby((event for event in EVENT.findall(out) if event), lambda event: "WatchRemoved" in event)
+    runs = groupby(events_in(out), lambda event: "WatchRemoved" in event)
     events = [event for is_removal, them in runs for event in (sorted(them) if is_removal else them)]
     return Answers(answers[1:-1], [text.rstrip("\n") for text in complaints[1:-1]], events, status)
 
@@ -530,7 +535,8 @@ def test_a_closed_shell_says_the_same(tmp_path: Path) -> None:
         apache, corral = (run(shell, server, script=script) for shell in ("apache", "corral"))
     assert corral[0].count("Not connected\n") == 5
     # Events are printed by a thread of their own: between which lines they stand is chance.
-    assert EVENT.findall(corral[0]) == EVENT.findall(apache[0])
+    assert events_in(corral[0]) == events_in(apache[0])
+    assert re.findall(r"state:(\w+)", corral[0]) == ["Closed", "SyncConnected"] * 2
     assert EVENT.sub("", corral[0]) == EVENT.sub("", apache[0])
     # Apache's shell counts a line that could not be run as a success.
     assert corral[1] == apache[1]

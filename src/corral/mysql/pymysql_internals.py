@@ -11,6 +11,7 @@ from pymysql.constants import CLIENT, CR
 if TYPE_CHECKING:
     import socket
     import ssl
+    from collections.abc import Callable
     from io import BufferedReader
 
     from pymysql.protocol import MysqlPacket
@@ -20,6 +21,16 @@ class StrictTlsConnection(pymysql.connections.Connection):
     """A connection that never falls back from required TLS to plain text."""
 
     _usual_context: ClassVar[ssl.SSLContext | None] = None
+
+    def __init__(self, *, prepare_socket: Callable[[socket.socket], None] = lambda _: None, **settings: Any) -> None:
+        """``prepare_socket`` is called before the server's greeting is read."""
+        self._prepare_socket = prepare_socket
+        super().__init__(**settings)
+
+    def _get_server_information(self) -> None:
+        self._prepare_socket(socket_of(self))
+        original: Any = super()
+        original._get_server_information()
 
     def _create_ssl_ctx(self, settings: Any) -> ssl.SSLContext:
         """Without settings, all connections share one context: to read the machine's certificates takes long."""

@@ -111,12 +111,13 @@ def connect(address: Address, *, read_timeout: float | None = None, **options: A
         "connect_timeout": CONNECT_TIMEOUT_S,
         "read_timeout": read_timeout,
         "program_name": "corral",
+        # The network can be cut during the login, too.
+        "prepare_socket": _watch,
     }
     try:
         connection: Connection[Any] = StrictTlsConnection(**place, **(settings | options))
     except pymysql.OperationalError as error:
         raise pymysql.OperationalError(error.args[0], f"no connection to {address}: {error.args[-1]}") from error
-    _watch(socket_of(connection))
     return connection
 
 

@@ -139,10 +139,13 @@ def test_networks_are_cut(worker: Worker) -> None:
     source, target = worker.sides
     for number, side in enumerate(worker.sides, 1):
         worker.network.part([number], [HERE])
-        if side is target:
-            source.run("INSERT INTO shop.t VALUES (2, 'b')")
-        worker.until_retrying(f"{side.host}:{side.port}")
-        worker.network.heal()
+        try:
+            if side is target:
+                source.run("INSERT INTO shop.t VALUES (2, 'b')")
+            worker.until_retrying(f"{side.host}:{side.port}")
+        finally:
+            worker.network.heal()
+        worker.until(lambda task: task.report.state is State.RUNNING)
         worker.catch_up()
     # Copying goes on without the coordination service.
     worker.service.stop()

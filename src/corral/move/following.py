@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from corral.move.state import Entries
 
 _QUOTA_PARTS: Final = 64
-"""The quotas are spread over so many state records, because thousands would not fit into one."""
+"""The number of state records that hold the quotas. Thousands of quotas would not fit into one record."""
 
 log = logging.getLogger("corral.move")
 

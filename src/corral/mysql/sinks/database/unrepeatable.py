@@ -136,7 +136,7 @@ def _default_charset(server: Source | Target, database: str) -> str | None:
 
 
 def _new_types(statement: Statement) -> Iterator[tuple[str, str]]:
-    """For each MODIFY and CHANGE: the column's old name in small letters, and the first word of its type."""
+    """The old name (in lower case) and the new type of each column that MODIFY or CHANGE alters."""
     for index, token in enumerate(statement.tokens):
         if token.word in ("MODIFY", "CHANGE"):
             following = statement.tokens[index + 1 : index + 7]

@@ -801,7 +801,7 @@ def test_a_table_that_was_left_out_is_known_by_its_topic(broker, mariadb, mysql,
             reader.fail()
 
 
-def test_a_task_with_topics_refuses_a_later_mistake_in_hide(broker, mariadb, mysql):
+def test_a_task_with_topics_refuses_a_later_mistake_in_hide(broker, mariadb, mysql, caplog):
     reader = FromTopic(broker, mysql, "mistaken")
     reader.notes = Memory()
     mariadb.run("CREATE DATABASE mistaken", "CREATE TABLE mistaken.t (id INT PRIMARY KEY, v INT) SELECT 1 AS id")
@@ -813,6 +813,11 @@ def test_a_task_with_topics_refuses_a_later_mistake_in_hide(broker, mariadb, mys
         task.settings = replace(task.settings, selection=replace(task.settings.selection, hidden=("mistaken.t.w",)))
         with task, pytest.raises(ReplicationError, match="matches no column"):
             task.fail()
+    # As after an upgrade.
+    reader.notes = Memory()
+    caplog.clear()
+    with reader:
+        wait_until(lambda: "matches no column" in caplog.text, "the warning about hide")
 
 
 def test_a_truncate_of_one_table_keeps_the_others_in_its_topic(broker, mariadb, mysql):

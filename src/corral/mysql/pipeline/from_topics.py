@@ -75,6 +75,10 @@ class TopicReplication(Replication):
         hidden, checked = json.dumps(settings.selection.hidden), self._notes.read() if self._notes else ""
         if start is None or (checked and not set(settings.selection.hidden) <= set(json.loads(checked))):
             raise_for_errors(check_task(settings))
+        elif self._notes and not checked and settings.selection.hidden:
+            # An earlier version has not stored ``hide``, so a name without a column may be that of a dropped one.
+            for finding in check_task(settings):
+                log.warning("task %s: %s: %s", settings.name, finding.problem, finding.remedy)
         if self._notes and checked != hidden:
             self._notes.write(hidden, now=True)
         required = {"group.id": f"corral-replicator-{settings.name}", "enable.partition.eof": True}

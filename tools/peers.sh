@@ -35,6 +35,7 @@ install_packages() {
   require_command ssh openssh-client
   require_command /usr/sbin/sshd openssh-server
   [[ -e /usr/include/stdio.h ]] || packages+=(libc6-dev)
+  require_package libseccomp2
   require_package mariadb-client-core
   require_package mariadb-server-core
   require_package krb5-kdc

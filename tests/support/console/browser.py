@@ -7,7 +7,8 @@ import os
 import shutil
 import threading
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import pytest
@@ -42,6 +43,7 @@ FLAGS: Final = (
     "--disable-sync",
 )
 """Without these the browser looks for its maker's servers."""
+_LAUNCHER: Final = Path(__file__).with_name("launcher.py")
 _PICTURES: Final = os.environ.get("CORRAL_PICTURES")
 """A directory for a picture of the page when a test fails."""
 
@@ -86,7 +88,9 @@ def running_browser() -> Iterator[Browser]:
         pytest.skip("chromium is missing")
     with (
         playwright.sync_playwright() as started,
-        started.chromium.launch(executable_path=program, args=list(FLAGS)) as browser,
+        started.chromium.launch(
+            executable_path=_LAUNCHER, args=list(FLAGS), env={**os.environ, "BROWSER_PROGRAM": program}
+        ) as browser,
     ):
         yield browser
 
@@ -98,9 +102,14 @@ def new_page(browser: Browser, *, width: int = 1280, height: int = 800, **option
     with browser.new_page(viewport={"width": width, "height": height}, **options) as page:
         page.set_default_timeout(PATIENCE_MS)
         page.on("pageerror", lambda error: errors.append(str(error)))
+        failed: list[str] = []
+        page.on("requestfailed", lambda request: failed.append(f"{request.url}: {request.failure}"))
         try:
             yield page
         except BaseException:
+            print("--- errors of scripts, and failed requests", *errors, *failed, sep="\n")
+            with suppress(Exception):
+                print("--- page", page.locator("body").inner_text(timeout=5000)[:3000], sep="\n")
             if _PICTURES is not None:
                 page.screenshot(path=f"{_PICTURES}/failed.png")
             raise

@@ -102,6 +102,18 @@ def test_compacted_logs(source, target, missing):
     assert compare_keys(table(source), table(target)).describe_missing() == missing
 
 
+@given(st.text("abc", max_size=12), st.text("abcX", max_size=12))
+def test_each_record_without_a_key_counts_in_a_compacted_log(source, target):
+    result = compare_keys(log(source), log(target), range(len(target)))
+    missing = sum(max(0, source.count(letter) - target.count(letter)) for letter in "abc")
+    assert (result.records, result.missing_count) == (len(source), missing)
+    assert (result.extra, result.undeleted) == (len(target) - len(source) + missing, [])
+
+
+def test_a_record_without_key_and_value_is_no_tombstone():
+    assert compare_keys(lambda: iter([Consumed(7, 0, None, True, 1)]), log("")).describe_missing() == "7"
+
+
 def test_a_key_is_not_deleted_if_a_later_record_has_replaced_it():
     assert compare_keys(table("c1"), table("a1 b1 c1"), range(3), later=table("a2")).undeleted == [1]
 

@@ -160,14 +160,24 @@ def compare_keys(
     them among the ``later`` records, which came during the comparison and let compaction remove the older ones.
     ``has_expired``: retention has deleted the source's oldest records, and so may have removed keys, too.
     """
-    newest = {_key_of(record): record for record in source()}
+    newest: dict[bytes, Consumed] = {}
+    keyless = _Keyless()
+    for each in source():
+        if each.key is None:
+            keyless.expect(each)
+        else:
+            newest[each.key] = each
     satisfied = {key for key, record in newest.items() if record.is_tombstone}
     arrived = set()
     replaced = set()
     expired_until = math.inf if has_expired else -1
-    others: dict[bytes | int, int] = {}
+    others: dict[bytes, int] = {}
     for copy in target():
-        key = _key_of(copy)
+        key = copy.key
+        if key is None:
+            if keyless.match(copy):
+                expired_until = min(expired_until, copy.offset)
+            continue
         record = newest.get(key)
         replaced.discard(key)
         if record is None and copy.is_tombstone:
@@ -187,18 +197,41 @@ def compare_keys(
             replaced.add(key)
         else:
             satisfied.discard(key)
-    lacking = sorted(record.offset for key, record in newest.items() if key not in satisfied)
+    lacking = [record.offset for key, record in newest.items() if key not in satisfied]
     counted = sum(not record.is_tombstone or key not in satisfied for key, record in newest.items())
     absent = {key: offset for key, offset in others.items() if offset > expired_until and offset in copies}
     if absent and later is not None:
         for record in later():
-            absent.pop(_key_of(record), None)
+            if record.key is not None:
+                absent.pop(record.key, None)
     undeleted = sorted(absent.values())
-    result = Comparison(counted, extra=len(others) - len(undeleted), undeleted=undeleted, replaced=len(replaced))
-    result.add_missing(lacking)
+    extra = len(others) - len(undeleted) + keyless.extra
+    result = Comparison(counted + keyless.count, extra=extra, undeleted=undeleted, replaced=len(replaced))
+    result.add_missing(sorted([*lacking, *keyless.missing()]))
     return result
 
 
-def _key_of(record: Consumed) -> bytes | int:
-    """A record without a key stands for itself."""
-    return record.digest if record.key is None else record.key
+class _Keyless:
+    """Records without a key, from before their topic was compacted. None replaces another, so each needs its copy."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self.extra = 0
+        self._waiting: defaultdict[int, list[int]] = defaultdict(list)
+        self._matched: Counter[int] = Counter()
+
+    def expect(self, record: Consumed) -> None:
+        self.count += 1
+        self._waiting[record.digest].append(record.offset)
+
+    def match(self, copy: Consumed) -> bool:
+        """Whether a record of the target is the copy of one that had none yet."""
+        if self._matched[copy.digest] == len(self._waiting.get(copy.digest, ())):
+            self.extra += 1
+            return False
+        self._matched[copy.digest] += 1
+        return True
+
+    def missing(self) -> Iterator[int]:
+        for digest, offsets in self._waiting.items():
+            yield from offsets[self._matched[digest] :]

@@ -554,20 +554,31 @@ def test_oracles_sysdate_needs_no_parentheses(mariadb, caplog):
     assert mariadb.run("SELECT * FROM dated.b") == mariadb.run("SELECT * FROM dated.a")
 
 
-def test_generated_columns_are_computed_with_the_settings_of_the_source(mariadb, mysql):
+def test_generated_columns_are_computed_with_the_settings_of_the_source(mariadb, mysql, caplog):
     # MySQL lacks this locale.
     mariadb.run("SET GLOBAL div_precision_increment = 12, lc_time_names = 'ka_GE'")
     try:
         mariadb.run(
             "CREATE DATABASE thirds",
-            "CREATE TABLE thirds.t (id INT PRIMARY KEY, third DOUBLE AS (id / 3) STORED)",
+            "CREATE TABLE thirds.t (id INT PRIMARY KEY, third DOUBLE AS (id / 3) STORED,"
+            " path VARCHAR(20) AS (CONCAT('/', id)) STORED)",
             "INSERT INTO thirds.t (id) VALUES (1)",
         )
         with Task(mariadb, mysql, "thirds", include=("thirds",)) as task:
             task.catch_up()
+            (finding,) = [each for each in check_task(task.settings) if "generated" in each.problem]
+            mariadb.run("CREATE TABLE thirds.later LIKE thirds.t", "INSERT INTO thirds.later (id) VALUES (1)")
+            task.catch_up()
+            mariadb.run("ALTER TABLE thirds.later ADD day VARCHAR(20) AS (DAYNAME('2020-01-01' + INTERVAL id DAY))")
+            with pytest.raises(ReplicationError, match="Unknown locale"):
+                task.catch_up()
     finally:
         mariadb.run("SET GLOBAL div_precision_increment = DEFAULT, lc_time_names = DEFAULT")
     assert mysql.run("SELECT * FROM thirds.t") == mariadb.run("SELECT * FROM thirds.t")
+    assert finding.problem.endswith("may get other values: thirds.t.third")
+    assert finding.remedy.startswith("SET GLOBAL div_precision_increment = 12 ")
+    assert caplog.text.count(finding.problem) == 1
+    assert "may get other values: thirds.later.third" in caplog.text
 
 
 def test_conversions_in_which_the_kinds_of_server_differ(mariadb, mysql, caplog):

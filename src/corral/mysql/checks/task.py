@@ -22,6 +22,11 @@ from corral.mysql.findings import Finding, some
 from corral.mysql.schema.selection import OWN_DATABASE
 from corral.mysql.schema.tables import read_schema, read_variable
 from corral.mysql.servers import connect, disconnect, identify, query, quoted, text_literal
+from corral.mysql.sinks.database.expression_settings import (
+    check_generated_columns,
+    differing_settings,
+    read_expression_settings,
+)
 from corral.mysql.sinks.database.prepared_tables import check_prepared_table
 from corral.mysql.sinks.database.triggers import check_triggers
 from corral.mysql.sinks.kinds import sink_class
@@ -403,6 +408,8 @@ def _check_both(
             f"the target takes rows of {limits[1]} bytes, and the source rows of {limits[0]} bytes",
             f"SET GLOBAL max_allowed_packet={limits[0]} at the target",
         )
+    differing = differing_settings(read_expression_settings(reader.query), partial(query, target))
+    yield from check_generated_columns(reader.query, names, differing)
     yield from _check_target_tables(settings, reader, names, target)
 
 

@@ -26,6 +26,13 @@ from corral.mysql.settings import ConflictRule
 from corral.mysql.sinks.database.batches import BEGIN, COMMIT, run_alone, run_batch
 from corral.mysql.sinks.database.checkpoints import CheckpointStore, PendingChange
 from corral.mysql.sinks.database.conflicts import Conflicts
+from corral.mysql.sinks.database.expression_settings import (
+    assignment,
+    check_generated_columns,
+    differing_settings,
+    may_depend_on,
+    read_expression_settings,
+)
 from corral.mysql.sinks.database.prepared_tables import check_prepared_table
 from corral.mysql.sinks.database.row_statements import RowChange, RowStatement, RowWriter, merged
 from corral.mysql.sinks.database.strict_mode import LAX, prepare_session
@@ -40,6 +47,7 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.positions import Position
     from corral.mysql.binlog.rows import Row
     from corral.mysql.binlog.tables import Table
+    from corral.mysql.findings import Finding
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.servers import Address
     from corral.mysql.sinks.base import Checkpoint
@@ -66,8 +74,6 @@ _FOR_SCHEMA_CHANGES: Final = {
     "innodb_strict_mode": "'OFF'",
     "sql_generate_invisible_primary_key": "'OFF'",
 }
-_FOR_EXPRESSIONS: Final = ("div_precision_increment", "default_week_format", "lc_time_names")
-"""They change the values of generated columns, and the binlog has none of them for a row."""
 _UNKNOWN_LOCALE: Final = 1649
 _PRIVILEGED: Final = {
     "default_collation_for_utf8mb4": logging.WARNING,
@@ -115,9 +121,11 @@ class Target:
             source: the server with whose global settings generated columns are computed.
         """
         self._address = address
-        values = source.query(f"SELECT @@{', @@'.join(_FOR_EXPRESSIONS)}")[0] if source else ()
-        self._for_expressions = {name: value.decode() for name, value in zip(_FOR_EXPRESSIONS, values, strict=False)}
+        of_source = read_expression_settings(source.query) if source else {}
+        self._for_expressions = dict(of_source)
         self._connection = self._connect()
+        self._differing_settings = differing_settings(of_source, partial(query, self._connection))
+        self._warnings: set[Finding] = set()
         self._schema_connection: Any = None
         """The session of the schema change that is running."""
         self._merges = merges
@@ -171,10 +179,7 @@ class Target:
         return connection
 
     def _set_variables(self, connection: Any) -> None:
-        for_expressions = "".join(
-            f", {name} = {value if value.isdigit() else text_literal(value)}"
-            for name, value in self._for_expressions.items()
-        )
+        for_expressions = "".join(f", {assignment(*each)}" for each in self._for_expressions.items())
         query(
             connection,
             f"SET SESSION time_zone = '+00:00', innodb_lock_wait_timeout = {_LOCK_WAIT_S},"
@@ -289,6 +294,7 @@ class Target:
             schema = self.schema(name)
             if schema is None:
                 raise ReplicationError(f"the target has no table {name}: create it, or copy the table again")
+            self._warn_of_generated_columns(name)
             writer = self._writers[source, name] = RowWriter(
                 source,
                 replace(schema, key=key) if key else schema,
@@ -302,6 +308,12 @@ class Target:
                 charsets=self._charsets,
             )
         return writer
+
+    def _warn_of_generated_columns(self, name: TableName) -> None:
+        for finding in check_generated_columns(partial(query, self._connection), [name], self._differing_settings):
+            if finding not in self._warnings:
+                self._warnings.add(finding)
+                log.warning("%s: %s", finding.problem, finding.remedy)
 
     def apply(self, event: Rows, name: TableName, *, has_parents: bool = True, is_parent: bool = False) -> None:
         """Apply changes to a table that has all rows of the source.
@@ -573,7 +585,7 @@ class Target:
             # After close(), this raises: a stopped run must not begin a change.
             self._connection.ping(reconnect=False)
             self._store.begin_schema_change(connection)
-            _set_variables(connection, {**_FOR_SCHEMA_CHANGES, **(settings or {})})
+            _set_variables(connection, {**_FOR_SCHEMA_CHANGES, **(settings or {})}, statement)
             query(connection, statement.encode(errors="surrogateescape"))
         except pymysql.DatabaseError as error:
             if error.args[0] in _LOST:
@@ -590,8 +602,8 @@ class Target:
             cache.clear()
 
 
-def _set_variables(connection: Any, settings: Mapping[str, str]) -> None:
-    """Set those of a session's variables that the server has."""
+def _set_variables(connection: Any, settings: Mapping[str, str], statement: str) -> None:
+    """Set those of a session's variables that the server has, for a schema change."""
     names = ", ".join(f"'{name}'" for name in settings)
     current = dict(query(connection, f"SHOW SESSION VARIABLES WHERE variable_name IN ({names})"))
     for name, value in settings.items():
@@ -601,6 +613,8 @@ def _set_variables(connection: Any, settings: Mapping[str, str]) -> None:
         try:
             query(connection, f"SET SESSION {name} = {value}")
         except pymysql.OperationalError as error:
+            if error.args[0] == _UNKNOWN_LOCALE and not may_depend_on(name, statement):
+                continue
             if name not in _PRIVILEGED or error.args[0] in _LOST:
                 raise
             log.log(_PRIVILEGED[name], "a schema change runs without %s = %s: %s", name, value, error.args[1])

@@ -201,6 +201,21 @@ def test_requests_about_rights(tmp_path: Path) -> None:
             )
             assert not (await admin.ask(MetadataRequest(topics=None), 9)).topics
 
+            # These requests are split, and the first piece takes the right to make them.
+            cluster = {"resource_type": CLUSTER, "host": ADMIN}
+            creations = [entry("kafka-cluster", Operation.ALTER, **cluster, permission_type=Permission.DENY)]
+            creations += [entry("kafka-cluster", Operation.ALL, **cluster, principal=f"User:{n}") for n in range(200)]
+            creations.append(entry("kafka-cluster", Operation.ALTER, resource_type=CLUSTER))
+            for client, code in ((guest, 31), (admin, 0), (admin, 31)):
+                created = await client.ask(CreateAclsRequest(creations=creations), 3)
+                assert [each.error_code for each in created.results] == [code] * len(creations)
+            anything = {name: getattr(everything, name) for name in everything._fields}
+            anything["resource_type_filter"] = CLUSTER
+            filters = [DeleteAclsFilter(**anything | {"host_filter": host}) for host in (GUEST, ADMIN)]
+            for code in (0, 31):
+                removed = await guest.ask(DeleteAclsRequest(filters=filters), 3)
+                assert [each.error_code for each in removed.filter_results] == [code, code]
+
     run(test())
 
 

@@ -165,6 +165,9 @@ OPEN: Final = frozenset(
 )
 """Requests that everybody may make, or whose handlers check the ACLs."""
 
+ADMITTED_ONCE: Final = frozenset({security.CreateAclsRequest, security.DeleteAclsRequest})
+"""If these are split, one admitted piece admits the rest: it may change the ACLs that allowed the request."""
+
 
 def admit(metadata: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """Remove the resources that the client is not authorized for. If none is left, respond here and return False."""

@@ -30,7 +30,7 @@ from corral.kafka.server.fetch.handler import bind_try_fetch, fetch
 from corral.kafka.server.metrics.requests import FOLLOWER
 from corral.kafka.server.produce.handler import produce
 from corral.kafka.server.produce.native import bind_produce_run
-from corral.kafka.server.requests.authorization import admit
+from corral.kafka.server.requests.authorization import ADMITTED_ONCE, admit
 from corral.kafka.server.requests.limits import CONTROL_REQUESTS, check_request, elements_max
 from corral.kafka.server.requests.request import Request
 from corral.kafka.server.requests.responding import Responder
@@ -232,14 +232,18 @@ class Dispatcher:
         check_request(message)
         split = find_split(message) if type(message) in SPLITS else None
         if split is None:
-            return self._call_handler(_request(responder, message, responder.send))
+            request = _request(responder, message, responder.send)
+            return self._call_handler(request) if self._admit(request) else None
+        is_admitted = False
 
         async def handle_piece(piece: Message) -> Message:
+            nonlocal is_admitted
             if responder.connection.is_closed:
                 raise asyncio.CancelledError
             response: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-            handling = self._call_handler(_request(responder, piece, response.set_result))
-            if handling is not None:
+            request = _request(responder, piece, response.set_result)
+            is_admitted = (is_admitted and type(piece) in ADMITTED_ONCE) or self._admit(request)
+            if is_admitted and (handling := self._call_handler(request)) is not None:
                 await handling
             return cast("Message", await response)
 
@@ -249,10 +253,10 @@ class Dispatcher:
 
         return handle()
 
+    def _admit(self, request: Request) -> bool:
+        return self._authorizer is None or admit(self._metadata, self._authorizer, request)
+
     def _call_handler(self, request: Request) -> Awaitable[None] | None:
-        authorizer = self._authorizer
-        if authorizer is not None and not admit(self._metadata, authorizer, request):
-            return None
         return self._table[request.message.API_KEY](request, request.message)
 
     def _start(self, responder: Responder, work: Awaitable[None]) -> None:

@@ -18,7 +18,7 @@ from corral.move.checkpoints.topic import read_state, write_state
 from corral.move.client import MoveClient
 from corral.move.group_offsets import read_groups
 from corral.move.inventory import change_settings, give_settings, read_defaults
-from corral.move.quotas import apply_quotas, fetch_quotas
+from corral.move.quotas import apply_quotas, fetch_quotas, has_reserved_name
 from corral.move.state import SETTINGS, suspended_rules
 from corral.move.topic_settings import NOT_COPIED, is_optional, unmet
 
@@ -51,6 +51,7 @@ class Following:
         self._name = name
         self._copies_acls = acls
         self._has_quotas = quotas
+        self._sees_quotas = True
         self._acls: set[object] = set()
 
     async def look(self, client: MoveClient, plan: Plan) -> dict[str, list[str]]:
@@ -119,6 +120,13 @@ class Following:
         key = "quotas", self._name
         async with MoveClient(self._source) as source:
             now = await fetch_quotas(source)
+        if now is None and self._sees_quotas:
+            log.warning(
+                "no quotas are copied: %s is too old to list them, or this user lacks the ACL DescribeConfigs on the"
+                " cluster; --no-quotas leaves them out",
+                self._source.bootstrap_servers,
+            )
+        self._sees_quotas = now is not None
         if now is None:
             return
         # Earlier releases kept all quotas under the key that now only says that they were copied once.
@@ -127,6 +135,9 @@ class Following:
         for part in parts:
             before |= state.get(part, {})
         changed = changes(before, now)
+        for name in sorted(filter(has_reserved_name, changed)):
+            del changed[name]
+            log.warning("the quota %s is left out: the target may take this name for the default of all", name)
         for name, value in now.items():
             parts[*key, str(zlib.crc32(name.encode()) % _QUOTA_PARTS)][name] = value
         news |= {part: quotas for part, quotas in parts.items() if quotas != state.get(part, {})}

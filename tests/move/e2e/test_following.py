@@ -263,6 +263,27 @@ def test_a_group_changes_over_under_load(brokers: tuple[Broker, Broker]) -> None
     assert sorted(application.seen) == list(range(10, written[0]))
 
 
+def test_quotas_that_are_left_out_are_named(
+    brokers: tuple[Broker, Broker], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """A KRaft cluster can have a user called ``<default>``, whose quota limits nobody else."""
+    here, there = (ClientProperties(bootstrap_servers=broker.address) for broker in brokers)
+    default, named = (json.dumps([[["user", name]], "consumer_byte_rate"]) for name in (None, "<default>"))
+    listings = iter([None, None, {named: 1.0}])
+
+    async def fetch(client: MoveClient) -> dict[str, float] | None:
+        return next(listings) if client.address == here.bootstrap_servers else {}
+
+    monkeypatch.setattr("corral.move.following.fetch_quotas", fetch)
+    create_progress_topic(there)
+    follower = Following(here, there, "left-out", acls=False, quotas=True)
+    for _ in range(3):
+        with_client(there, lambda client: follower.look(client, Plan({}, {}, {})))
+    assert caplog.text.count("no quotas are copied") == 1
+    assert f"{named} is left out" in caplog.text
+    assert default not in (with_client(there, fetch_quotas) or {})
+
+
 def test_state_records_stay_small(brokers: tuple[Broker, Broker], monkeypatch: pytest.MonkeyPatch) -> None:
     """Neither all quotas nor all problems would fit into one. Earlier releases kept all quotas in one."""
     there = ClientProperties(bootstrap_servers=brokers[1].address)

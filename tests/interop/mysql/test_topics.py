@@ -6,6 +6,7 @@ import json
 import time
 from contextlib import closing
 from dataclasses import replace
+from itertools import takewhile
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
@@ -364,6 +365,125 @@ def test_topics_are_the_source_of_a_database(source: Database, schemas: bool) ->
             reader.fail()
 
 
+TEXT, BYTES = "6ccd780c-baba-1026-9564-5b8c65600000", "bM14DLq6ECaVZFuMZWAAAA=="
+"""The same 16 bytes. MariaDB stores this UUID in another order, and the binlog lacks the zeros at the end."""
+VALUE = f"X'{UUID(TEXT).hex}'"
+
+
+def uuid_task(source: Database, broker: RunningBroker, database: str, *tables: str, schemas: bool = False) -> Task:
+    source.run(f"CREATE DATABASE {database}", f"USE {database}", "CREATE TABLE marks (id SERIAL)", *tables)
+    task = Task(source, source, database, include=(database,))
+    task.settings, task.notes = replace(task.settings, topics=Topics(broker.address, "p", schemas=schemas)), Memory()
+    return task
+
+
+def run_after(task: Task, broker: RunningBroker, *statements: str) -> None:
+    """Let a task find these statements in a backlog, and catch up."""
+    database = task.settings.name
+    task.source.run(f"USE {database}", *statements)
+    with task:
+        wait_until(lambda: task.error or (task.status and not task.status.tables_left), limit_s=LIMIT_S)
+        assert task.error is None
+        ((mark,),) = task.source.run(f"INSERT INTO {database}.marks VALUES () RETURNING id")
+        read(broker, f"p.{database}.marks", f'{{"id":{mark}}}')
+
+
+def written(broker: RunningBroker, topic: str) -> list[tuple[str, bytes | None]]:
+    """The keys and values that a topic with one partition has now."""
+    settings = {"bootstrap.servers": broker.address, "group.id": "test", "enable.partition.eof": True}
+    with closing(Consumer(settings | {"fetch.wait.max.ms": 10})) as consumer:
+        consumer.assign([TopicPartition(topic, 0, 0)])
+        messages = takewhile(lambda each: each.error() is None, iter(lambda: consumer.poll(LIMIT_S), None))
+        return [(each.key().decode(), each.value()) for each in messages]
+
+
+def key_values(broker: RunningBroker, topic: str) -> list[Any]:
+    return [value for key, _ in written(broker, topic) for value in json.loads(key).values()]
+
+
+def test_a_uuid_is_text_with_the_schema_of_debeziums_connector_for_mariadb(source: Database) -> None:
+    table = "CREATE TABLE t (k UUID PRIMARY KEY, v UUID, b BINARY(16), i INET6)"
+    insert = f"INSERT INTO t VALUES ({VALUE}, {VALUE}, {VALUE}, {VALUE})"
+    with Broker(num_partitions=1) as broker:
+        task = uuid_task(source, broker, "named", table, insert, schemas=True)
+        task.settings = replace(task.settings, selection=Selection(("named",), where={"named.t": f"k = '{TEXT}'"}))
+        run_after(task, broker)
+        run_after(task, broker, "INSERT INTO t (k) VALUES (UUID())", "UPDATE t SET v = NULL", "DELETE FROM t", insert)
+        records = written(broker, "p.named.t")
+        key = (
+            '{"schema":{"type":"struct","fields":[{"type":"string","optional":false,"name":"io.debezium.data.Uuid",'
+            f'"version":1,"field":"k"}}],"optional":false,"name":"p.named.t.Key"}},"payload":{{"k":"{TEXT}"}}}}'
+        )
+        assert [each for each, _ in records] == 5 * [key]
+        row = {"k": TEXT, "v": TEXT, "b": BYTES, "i": BYTES}
+        rows = [value and json.loads(value)["payload"]["after"] for _, value in records]
+        assert rows == [row, row | {"v": None}, None, None, row]
+
+        source.run("CREATE TABLE named.u (k UUID PRIMARY KEY, v CHAR(36), b UUID, i INET6)")
+        given = {"source": {"brokers": broker.address, "prefix": "p"}, "target": {}, "include": ["named.t"]}
+        reader = Task(source, source, "named")
+        reader.settings = replace(read_task("u", given | {"rename": {"named.t": "u"}}), target=task.settings.source)
+        with reader:
+            wait_until(lambda: reader.error or (reader.status and not reader.status.lag_s), limit_s=LIMIT_S)
+        assert (reader.error, source.run("SELECT k, v, b FROM named.u")) == (None, ((TEXT, TEXT, TEXT),))
+
+
+def test_the_key_of_a_uuid_does_not_depend_on_later_ddl(source: Database) -> None:
+    kinds = {"dropped": "UUID", "renamed": "UUID", "to_bytes": "UUID", "to_text": "BINARY(16)", "same": "UUID"}
+    with Broker(num_partitions=1) as broker:
+        tables = [f"CREATE TABLE {name} (k {kind} PRIMARY KEY)" for name, kind in kinds.items()]
+        task = uuid_task(source, broker, "ahead", *tables)
+        run_after(task, broker)
+        run_after(
+            task,
+            broker,
+            "CREATE TABLE brief (`k` uuid, n DECIMAL(3, 1), b BINARY(16), PRIMARY KEY (k, b), KEY b (n))",
+            "CREATE TABLE alike LIKE brief",
+            *(f"INSERT INTO {name} VALUES ({VALUE}, 1, {VALUE})" for name in ("brief", "alike")),
+            *(f"INSERT INTO {name} VALUES ({VALUE})" for name in kinds),
+            "DROP TABLE dropped, brief, alike",
+            "ALTER TABLE renamed RENAME COLUMN k TO id",
+            "ALTER TABLE to_bytes MODIFY k BINARY(16)",
+            "ALTER TABLE to_text MODIFY k UUID",
+            "ALTER TABLE same MODIFY k UUID NOT NULL COMMENT 'a', ADD IF NOT EXISTS k BINARY(16)",
+            *(f"DELETE FROM {name}" for name in kinds if name != "dropped"),
+            "DROP TABLE renamed, to_text",
+        )
+        assert {name: key_values(broker, f"p.ahead.{name}") for name in (*kinds, "brief", "alike")} == {
+            "dropped": [TEXT],
+            "renamed": [TEXT, TEXT, TEXT],
+            "to_bytes": [TEXT, BYTES, BYTES],
+            "to_text": [BYTES, TEXT, TEXT],
+            "same": [TEXT, TEXT, TEXT],
+            "brief": [TEXT, BYTES],
+            "alike": [TEXT, BYTES],
+        }
+        causes = {key: cause for key, cause in written(broker, "p.unlogged") if b"ALTER TABLE may" in cause}
+        assert causes.keys() == {"p.ahead.renamed", "p.ahead.to_bytes", "p.ahead.to_text"}
+
+
+def test_a_uuid_that_began_as_bytes_stays_so(
+    source: Database, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    table, insert = "CREATE TABLE t (k UUID PRIMARY KEY)", f"INSERT INTO t VALUES ({VALUE})"
+    with Broker(num_partitions=1) as broker:
+        old = uuid_task(source, broker, "older", table, insert)
+        with monkeypatch.context() as patch:
+            patch.setattr(TopicSink, "_has_uuid_text", lambda _: False)
+            run_after(old, broker)
+        run_after(old, broker, "DELETE FROM t", insert)
+        assert key_values(broker, "p.older.t") == 4 * [BYTES]
+
+        # At the first start, the source does not have the column under the name in the binlog.
+        late = uuid_task(source, broker, "late", table)
+        ((position,),) = source.run("SELECT @@gtid_binlog_pos")
+        late.settings = replace(late.settings, first_copy=False, start_at=position)
+        run_after(late, broker, insert, "ALTER TABLE t CHANGE k id UUID", "DELETE FROM t")
+        assert key_values(broker, "p.late.t") == [BYTES, TEXT, TEXT]
+        assert "records have late.t.k as bytes" in caplog.text
+        assert [key for key, _ in written(broker, "p.unlogged")] == ["p.late.t"]
+
+
 def change(after: Any, before: Any = None, op: str = "c") -> dict[str, Any]:
     return {"op": op, "before": before, "after": after}
 
@@ -398,6 +518,13 @@ FOREIGN_RECORDS = {
         2 * [({"k": "A" * 22 + "=="}, change({"k": "A" * 22 + "=="}))],
         ((str(UUID(int=0)),),),
     ),
+    "uuid_text": (
+        "k UUID PRIMARY KEY, b BINARY(16), c CHAR(36)",
+        [({"k": k}, change(dict.fromkeys("kbc", k))) for k in (TEXT, str(UUID(int=1)))]
+        + [({"k": str(UUID(int=1))}, None)],
+        ((TEXT, UUID(TEXT).bytes, TEXT),),
+    ),
+    "no_uuid": ("v VARBINARY(36)", [(None, produced(TEXT, "0.1.0+corral"))], "does not fit the type"),
     "shared": ("k INT PRIMARY KEY", [(None, change(None, op="t"))], "a truncate has no order"),
 }
 

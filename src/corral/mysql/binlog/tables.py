@@ -99,6 +99,8 @@ class Column:
     """Whether its type is POINT, and not another GEOMETRY."""
     full_type: str = ""
     """In the snapshot, whose ``metadata`` lacks most sizes: the type as in a definition."""
+    is_uuid: bool = False
+    """Whether records have it as MariaDB's UUID. No event tells that: see ``sinks.uuid_columns``."""
 
     @property
     def bits(self) -> int:

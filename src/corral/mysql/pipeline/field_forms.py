@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from corral.mysql.binlog.tables import BINARY, Kind
 from corral.mysql.pipeline.ambiguous_values import Base64Check, DatetimeCheck
+from corral.mysql.pipeline.record_rows import is_uuid_text
 from corral.mysql.settings import BINARY_MODE, DECIMAL_MODE, MODES, TIME_MODE
 from corral.mysql.sinks.json_columns import time_unit
 from corral.mysql.sinks.record_version import MICROS, MILLIS, read_units
@@ -91,7 +92,8 @@ def find_form(
         problem = f"{_unstated(field, 'digits or base64', DECIMAL_MODE)}. Debezium's default, precise, needs schemas"
         return schema, _refusing(problem, _may_be_base64)
     if kind is Kind.STRING and field.column.collation == BINARY:
-        return schema, _binary_check(field, modes.get(BINARY_MODE))
+        check = _binary_check(field, modes.get(BINARY_MODE))
+        return schema, lambda value: None if is_uuid_text(value, field.column) else check(value)
     return schema, None
 
 

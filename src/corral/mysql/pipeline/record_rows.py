@@ -9,6 +9,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final
+from uuid import UUID
 
 from corral.mysql.binlog.tables import BINARY, Kind
 from corral.mysql.sinks.json_columns import EPOCH, time_unit
@@ -33,6 +34,8 @@ _UNITS: Final = {
 _CUT_TO_MILLIS: Final = (f"{_CONNECT}.Timestamp", f"{_CONNECT}.Time")
 _EXACT_IN_DOUBLE: Final = 10**15
 """No two whole numbers below this have the same double, wherever their point is."""
+_UUID: Final = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_FOR_UUIDS: Final = ("uuid", "binary(16)", "varbinary(16)")
 _LONG_DIGITS: Final = re.compile(r"[\d.]{18}")
 _STRING_OR_NUMBER: Final = re.compile(r'"[^"\\]*(?:\\.[^"\\]*)*"|(-?\d+(?:\.\d+)?(?:[eE][-+]?\d+)?)')
 _SETTINGS: Final = {
@@ -109,6 +112,11 @@ def scale_of(column: TableColumn) -> int | None:
     return int(match[1]) if match else 0
 
 
+def is_uuid_text(value: object, column: Column) -> bool:
+    """Whether a value stands for 16 bytes in any mode: base64 and hex have no hyphens, and the text would not fit."""
+    return column.full_type in _FOR_UUIDS and isinstance(value, str) and _UUID.fullmatch(value) is not None
+
+
 def _unrounded(read: Callable[[Any], Any], scale: int | None) -> Callable[[Any], Any]:
     """Even a strict server rounds without an error, as after an ALTER TABLE that only the source has had."""
     if scale is None:
@@ -138,7 +146,7 @@ def _reader(column: Column, schema: Mapping[str, Any]) -> Callable[[Any], Any]:
             f"the field {column.name} has bytes, and its column at the target text: give it the source's type"
         )
     if kind is Kind.STRING:
-        return _bytes if column.collation == BINARY else str.encode
+        return _binary_reader(column, schema) if column.collation == BINARY else str.encode
     if kind is Kind.INTEGER and column.unsigned and column.type == 8:
         # Debezium writes a BIGINT UNSIGNED with a sign.
         return lambda value: _integer(value) % 2**64
@@ -157,6 +165,14 @@ def _reader(column: Column, schema: Mapping[str, Any]) -> Callable[[Any], Any]:
         micros = _UNITS.get(schema.get("name", ""), _MICROSECOND) // _MICROSECOND
         return lambda value: _time(_integer(value) * micros)
     return _READERS[kind]
+
+
+def _binary_reader(column: Column, schema: Mapping[str, Any]) -> Callable[[Any], bytes]:
+    if schema.get("name") == "io.debezium.data.Uuid":
+        return lambda value: UUID(value).bytes
+    if column.full_type in _FOR_UUIDS:
+        return lambda value: bytes.fromhex(value.replace("-", "")) if is_uuid_text(value, column) else _bytes(value)
+    return _bytes
 
 
 def _integer(value: Any) -> int:

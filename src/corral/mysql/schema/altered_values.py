@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
+from corral.mysql.schema.column_clauses import alter_clauses, column_changes
 from corral.mysql.schema.column_types import charset_name, outer_words, read_type
 from corral.mysql.schema.statement_tokens import read_tokens
 
@@ -21,11 +22,7 @@ if TYPE_CHECKING:
 _STRICT: Final = 1 << 21 | 1 << 22
 """The bits of sql_mode for STRICT_TRANS_TABLES and STRICT_ALL_TABLES."""
 _PADS_CHAR: Final = 1 << 31
-_NOT_COLUMNS: Final = frozenset(
-    {"INDEX", "KEY", "CONSTRAINT", "PRIMARY", "UNIQUE", "FOREIGN", "FULLTEXT", "SPATIAL", "CHECK", "PARTITION", "TO"}
-)
 _CHARSET_WORDS: Final = frozenset({"CHARSET", "CHARACTER", "COLLATE"})
-_NOT_COLUMN_PAIRS: Final = (["VECTOR", "INDEX"], ["VECTOR", "KEY"], ["PERIOD", "FOR"], ["SYSTEM", "VERSIONING"])
 
 
 class AlteredValues:
@@ -57,11 +54,7 @@ class AlteredValues:
 
     def find(self, statement: Statement) -> set[str]:
         """The old and new column names, in lower case."""
-        if statement.tokens[0].word != "ALTER":
-            return set()
-        tokens = [token for token in statement.tokens if token.start >= statement.mentions[0].end]
-        del tokens[: {"NOWAIT": 1, "WAIT": 2}.get(tokens[0].word, 0) if tokens else 0]
-        clauses = _split(tokens)
+        clauses = alter_clauses(statement)
         self._defaulted = {each[1 + (each[1].word == "COLUMN")].name.lower() for each in clauses if _sets_default(each)}
         changed = {name.lower() for clause in clauses for name in self._changed_by(clause)}
         if changed & self._old.keys() or (changed and not self._is_known):
@@ -77,22 +70,13 @@ class AlteredValues:
         if verb == "ADD" and "PRIMARY" in words and not self._is_strict:
             named = {token.name.lower() for token in clause}
             yield from (name for name, old in self._old.items() if old.is_nullable and name in named)
-        if verb not in ("ADD", "DROP", "MODIFY", "CHANGE", "RENAME") or not words:
-            return
-        if words[0] in _NOT_COLUMNS or words[:2] in _NOT_COLUMN_PAIRS or (verb == "RENAME" and words[0] != "COLUMN"):
-            return
-        rest = clause[1:]
-        while rest[0].word in ("COLUMN", "IF", "NOT", "EXISTS"):
-            del rest[0]
-        if verb == "ADD":
-            definitions = _split(rest[1:-1]) if rest[0].word == "(" else [rest]
-            yield from (each[0].name for each in definitions if self._is_filled(each))
-        elif verb == "MODIFY" or (verb == "CHANGE" and rest[0].name == rest[1].name):
-            yield from [] if self._keeps(rest[verb == "CHANGE" :]) else [rest[0].name]
-        elif verb != "DROP":
-            yield from (rest[0].name, rest[1 if verb == "CHANGE" else 2].name)
-        elif not self._is_known or rest[0].name.lower() in self._old:
-            yield rest[0].name
+        for old_name, new_name, definition, _ in column_changes(clause):
+            if old_name is None:
+                yield from [definition[0].name] if self._is_filled(definition) else []
+            elif new_name is None:
+                yield from [old_name] if not self._is_known or old_name.lower() in self._old else []
+            elif not (definition and old_name == new_name and self._keeps(definition)):
+                yield from (old_name, new_name)
 
     def _survives(self, old: ColumnType, charset: str) -> bool:
         """CONVERT TO CHARACTER SET makes room for longer text. Some servers do not convert the members of an ENUM."""
@@ -114,8 +98,6 @@ class AlteredValues:
 
     def _is_filled(self, definition: Sequence[Token]) -> bool:
         """Whether a new column has other values than NULL."""
-        if definition[0].word in _NOT_COLUMNS:
-            return False
         words = outer_words(definition[1:])
         has_default = "DEFAULT" in words and ("DEFAULT", "NULL") not in pairwise(token.word for token in definition)
         has_default |= definition[0].name.lower() in self._defaulted
@@ -150,16 +132,3 @@ def may_set_charset(statement: Statement) -> bool:
 
 def _sets_default(clause: Sequence[Token]) -> bool:
     return clause[0].word == "ALTER" and ("SET", "DEFAULT") in pairwise(token.word for token in clause)
-
-
-def _split(tokens: Sequence[Token]) -> list[list[Token]]:
-    """The parts between the commas outside parentheses."""
-    parts: list[list[Token]] = [[]]
-    depth = 0
-    for token in tokens:
-        depth += (token.word == "(") - (token.word == ")")
-        if token.word == "," and not depth:
-            parts.append([])
-        else:
-            parts[-1].append(token)
-    return [part for part in parts if part]

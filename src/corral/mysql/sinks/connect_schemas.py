@@ -121,6 +121,8 @@ def _column_schema(column: Column, decoders: Decoders) -> dict[str, Any]:
     kind = column.kind
     if kind is Kind.INTEGER:
         return {"type": _INTEGERS.get(column.type, ("int64", "int64"))[bool(column.unsigned)]}
+    if column.is_uuid:
+        return _named("string", "data.Uuid")
     if kind is Kind.STRING:
         return {"type": "bytes" if column.collation == BINARY else "string"}
     if kind in _PLAIN:

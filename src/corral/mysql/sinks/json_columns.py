@@ -27,7 +27,7 @@ def json_writer(column: Column, decoders: Decoders) -> Callable[[Any], object] |
     """The function that writes a value, which is not NULL, as JSON. None if ``str`` does that."""
     kind = column.kind
     if kind is Kind.STRING and column.collation == BINARY:
-        return _bytes
+        return _uuid if column.is_uuid else _bytes
     if kind is Kind.STRING:
         decode = decoders(column.collation)
         return lambda value: json_string(decode(value))
@@ -80,6 +80,11 @@ def _decimal(value: Decimal) -> str:
 
 def _bytes(value: bytes) -> str:
     return f'"{base64.b64encode(value).decode()}"'
+
+
+def _uuid(value: bytes) -> str:
+    text = value.hex()  # much faster than the class UUID
+    return f'"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"'
 
 
 def _shape(value: bytes) -> str:

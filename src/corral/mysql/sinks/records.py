@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.sinks.base import SinkContext
     from corral.mysql.sinks.change_records import Record
+    from corral.mysql.sinks.uuid_columns import UuidColumns
 
 log = logging.getLogger("corral.replicator")
 
@@ -58,12 +59,14 @@ class RecordSink(Sink):
         super().__init__(context)
         settings = context.settings
         self._server = settings.name if settings.topics is None else settings.topics.prefix
-        self._encoders: dict[TableName, tuple[RecordEncoder, TableName]] = {}
-        """For the last version of each table, with its name after ``rename``."""
+        self._encoders: dict[TableName, tuple[Table, RecordEncoder, TableName]] = {}
+        """The last version of each table, its encoder, and its name after ``rename``."""
         self._sent_types: dict[TableName, SentTypes] = {}
         self._warned: set[TableName] = set()
         self._has_old_keys = False
         """See ``old_keys``."""
+        self._uuids: UuidColumns | None = None
+        """None if records have the bytes of a UUID."""
 
     @abstractmethod
     def write(self, table: TableName, records: list[Record], gtid: str | None) -> None:
@@ -95,6 +98,8 @@ class RecordSink(Sink):
         for name in [name for name in self._snapshot.pending if not self._selection.has(name)]:
             self._snapshot.update(name, None)
         before = self._last_selection()
+        if self._uuids is not None and (self.checkpoint.position is None or before != self._selection):
+            self._uuids.read_source()
         if before == self._selection:
             return
         existing = dict.fromkeys(self._source.tables(self._selection))
@@ -153,7 +158,7 @@ class RecordSink(Sink):
 
     def write_rows(self, event: Rows, name: TableName, transaction: Transaction) -> None:
         known = self._encoders.get(name)
-        if known is None or known[0].table is not event.table:
+        if known is None or known[0] is not event.table:
             encoder = self._encoder(event.table, name)
             sent = self._sent_types.get(name)
             described = self._describe(encoder, name, sent)
@@ -164,12 +169,17 @@ class RecordSink(Sink):
                     if not self.wants_rows(name):
                         return
             self._note_types(name, described)
-            known = self._encoders[name] = encoder, self._selection.target(name)
-        encoder, target = known
+            known = self._encoders[name] = event.table, encoder, self._selection.target(name)
+        _, encoder, target = known
         self.write(target, self._encode(encoder.records(event, transaction), target, encoder), transaction.id or None)
 
     def apply_ddl(self, statement: Statement, event: Query, transaction: Transaction) -> None:
         selection, database = self._selection, statement.database
+        if self._uuids is not None:
+            self._uuids.follow(statement)
+            # The binlog describes a table as before if only BINARY(16) and UUID have changed places.
+            for table in statement.tables:
+                self._encoders.pop(table, None)
         if (statement.action is Action.DROP_DATABASE or statement.replaces) and selection.has_database(database):
             # The binlog does not name the tables, so there are no truncate records.
             log.warning("rows have changed without records: %s", statement.text)
@@ -309,6 +319,8 @@ class RecordSink(Sink):
         self._snapshot.update(name, TableState())
 
     def _encoder(self, table: Table, name: TableName) -> RecordEncoder:
+        if self._uuids is not None:
+            table = self._uuids.mark(table, name)
         names = self._selection.column_names(name)
         columns = [str(column.name) for column in table.columns]
         hidden = self._selection.hidden_columns(name, columns)

@@ -29,8 +29,11 @@ if TYPE_CHECKING:
     from corral.mysql.sinks.topic_producer import TopicProducer
 
 _LIMIT_S: Final = 30.0
-_VERSION: Final = 1
-"""Of what a task stores in the topic of the positions. It is in a record of its own, which older versions pass over."""
+_VERSION: Final = 2
+"""Of what a task stores in the topic of the positions. It is in a record of its own, which older versions pass over.
+
+A task has version 2 if its records have the text of a UUID. Workers that would write the bytes then refuse it.
+"""
 
 
 class TopicPositions:
@@ -41,15 +44,23 @@ class TopicPositions:
         self._name = task
         self._producer = producer
         self._metadata_key = json.dumps({"task": task}).encode()
+        self._uuids_key = json.dumps({"uuids": task}).encode()
         self._metadata: dict[str, Any] = {}
         self._kept: dict[str, list[bytes]] = {}
         self.sent_types: dict[TableName, SentTypes] = {}
         """As :meth:`read` has found them."""
+        self.uuid_columns: dict[TableName, dict[str, bool]] = {}
+        """Likewise."""
 
     @property
     def partitioner(self) -> str | None:
         """None if the task has not stored one."""
         return self._metadata.get("partitioner")
+
+    @property
+    def has_uuid_text(self) -> bool:
+        """Whether the task has stored that its records have the text of a UUID."""
+        return bool(self._metadata.get("version", 1) >= 2)
 
     async def _find_end(self, client: KafkaClient) -> int:
         """The high watermark. Creates the topic if it is missing."""
@@ -64,7 +75,7 @@ class TopicPositions:
         """
         end = run_blocking(KafkaClient(properties, CLIENT_ID), self._find_end)
         found = Checkpoint()
-        self._kept, self._metadata, self.sent_types = {}, {}, {}
+        self._kept, self._metadata, self.sent_types, self.uuid_columns = {}, {}, {}, {}
         if end == 0:
             return found
         required = {
@@ -112,17 +123,19 @@ class TopicPositions:
             self._metadata = json.loads(value or b"{}")
         elif key.startswith(self._metadata_key) and value:
             self.sent_types[TableName(*json.loads(key[len(self._metadata_key) :]))] = SentTypes(*json.loads(value))
+        elif key.startswith(self._uuids_key):
+            self.uuid_columns[TableName(*json.loads(key[len(self._uuids_key) :]))] = json.loads(value or b"{}")
         else:
             self._read_kept(key, value)
         return found
 
-    def store(self, reached: Checkpoint, partitioner: str) -> None:
+    def store(self, reached: Checkpoint, partitioner: str, *, has_uuid_text: bool) -> None:
         """Write a checkpoint."""
         position = reached.position
         assert position is not None
         checkpoint = json.loads(position.to_json()) | {"copies": tables_to_json(reached.tables)}
         metadata: dict[str, Any] = {
-            "version": _VERSION,
+            "version": _VERSION if has_uuid_text else 1,
             "partitioner": partitioner,
             "patterns": reached.patterns,
             "binlog": position.file_identity,
@@ -137,6 +150,10 @@ class TopicPositions:
     def store_types(self, name: TableName, types: SentTypes) -> None:
         """Write the types of a table's last records."""
         self._write(self._metadata_key + json.dumps(name).encode(), json.dumps(types).encode())
+
+    def store_uuid_columns(self, name: TableName, columns: dict[str, bool]) -> None:
+        """Write which of a table's columns with 16 bytes are UUIDs."""
+        self._write(self._uuids_key + json.dumps(name).encode(), json.dumps(columns).encode() if columns else None)
 
     def _write(self, key: bytes, value: bytes | None) -> None:
         # `read` takes only partition 0, so the key must not choose another one if the topic was created with several.

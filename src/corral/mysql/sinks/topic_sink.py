@@ -37,6 +37,7 @@ from corral.mysql.sinks.topic_clients import (
 )
 from corral.mysql.sinks.topic_positions import TopicPositions
 from corral.mysql.sinks.topic_producer import TIMEOUTS_MS, TopicProducer, transactional_id
+from corral.mysql.sinks.uuid_columns import UuidColumns
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -117,9 +118,20 @@ class TopicSink(RecordSink):
                 self._partitioner = wanted
                 self._take_over()
 
+    def _has_uuid_text(self) -> bool:
+        """A task that began with the bytes keeps them, or its keys would change."""
+        if self.checkpoint.position is not None:
+            return self._positions.has_uuid_text
+        has_lost_bytes = self._notes is not None and self._notes.read() == self._note(has_uuid_text=False)
+        return self._source.server.is_mariadb and not has_lost_bytes
+
     def start(self, position: Position, *, is_new: bool) -> None:
+        if has_uuid_text := self._has_uuid_text():
+            known, store = self._positions.uuid_columns, self._positions.store_uuid_columns
+            self._uuids = UuidColumns(self._source, self._selection, known, store)
         super().start(position, is_new=is_new)
-        if self.checkpoint.position is None and self._notes is not None and self._notes.read() == self._note:
+        note = self._note(has_uuid_text=has_uuid_text)
+        if self.checkpoint.position is None and self._notes is not None and self._notes.read() == note:
             self._begin_again(is_new=is_new)
         for name in filter(self._selection.has, self._list_copied()) if self._settings.first_copy else ():
             # The topic was deleted, or ``rename`` has changed.
@@ -128,10 +140,9 @@ class TopicSink(RecordSink):
             if is_missing and self._source.schema(name) is not None:
                 self.restart_snapshot(name)
 
-    @property
-    def _note(self) -> str:
+    def _note(self, *, has_uuid_text: bool) -> str:
         """Tells later runs that the topic of the positions has had a checkpoint of the task."""
-        return json.dumps({"positions": self._positions.topic})
+        return json.dumps({"positions": self._positions.topic} | ({"uuid": "text"} if has_uuid_text else {}))
 
     def _begin_again(self, *, is_new: bool) -> None:
         """The checkpoint is lost. A snapshot does not tell of the rows that were deleted since."""
@@ -287,8 +298,9 @@ class TopicSink(RecordSink):
             heartbeat = heartbeat_record(self._prefix, has_schemas=self._topics.schemas)
             self._create(topic := heartbeat_topic(self._prefix))
             self._producer.produce(topic, [heartbeat])
-        self._positions.store(self._reached, self._partitioner)
+        has_uuid_text = self._uuids is not None
+        self._positions.store(self._reached, self._partitioner, has_uuid_text=has_uuid_text)
         self._producer.commit()
         self._noted.clear()
-        if self._notes is not None and self._notes.read() != self._note:
-            self._notes.write(self._note, now=True)
+        if self._notes is not None and self._notes.read() != (note := self._note(has_uuid_text=has_uuid_text)):
+            self._notes.write(note, now=True)

@@ -1,0 +1,89 @@
+"""The parts of CREATE TABLE and ALTER TABLE that are about columns."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from corral.mysql.schema.changes import Statement
+    from corral.mysql.schema.statement_tokens import Token
+
+_NOT_COLUMNS: Final = frozenset(
+    {"INDEX", "KEY", "CONSTRAINT", "PRIMARY", "UNIQUE", "FOREIGN", "FULLTEXT", "SPATIAL", "CHECK", "PARTITION", "TO"}
+)
+_NOT_COLUMN_PAIRS: Final = (["VECTOR", "INDEX"], ["VECTOR", "KEY"], ["PERIOD", "FOR"], ["SYSTEM", "VERSIONING"])
+
+
+class ColumnChange(NamedTuple):
+    """What ALTER TABLE does to one column."""
+
+    old: str | None
+    """None if the column is added."""
+    new: str | None
+    """None if the column is dropped."""
+    definition: Sequence[Token] = ()
+    """From the new name on; empty for DROP and RENAME COLUMN."""
+    is_conditional: bool = False
+    """``IF EXISTS`` or ``IF NOT EXISTS``."""
+
+
+def alter_clauses(statement: Statement) -> list[list[Token]]:
+    """The clauses of ALTER TABLE. Other statements have none."""
+    if statement.tokens[0].word != "ALTER":
+        return []
+    tokens = _after_name(statement)
+    del tokens[: {"NOWAIT": 1, "WAIT": 2}.get(tokens[0].word, 0) if tokens else 0]
+    return _split(tokens)
+
+
+def column_changes(clause: Sequence[Token]) -> Iterator[ColumnChange]:
+    """What one of the :func:`alter_clauses` does to the columns that it names."""
+    verb, rest = clause[0].word, list(clause[1:])
+    if verb not in ("ADD", "DROP", "MODIFY", "CHANGE", "RENAME") or not rest or not _is_column(rest):
+        return
+    if verb == "RENAME" and rest[0].word != "COLUMN":
+        return
+    is_conditional = False
+    while rest[0].word in ("COLUMN", "IF", "NOT", "EXISTS"):
+        is_conditional |= rest.pop(0).word == "IF"
+    if verb == "ADD":
+        for each in filter(_is_column, _split(rest[1:]) if rest[0].word == "(" else [rest]):
+            yield ColumnChange(None, each[0].name, each, is_conditional)
+    elif verb in ("MODIFY", "CHANGE"):
+        definition = rest[verb == "CHANGE" :]
+        yield ColumnChange(rest[0].name, definition[0].name, definition, is_conditional)
+    else:
+        yield ColumnChange(rest[0].name, rest[2].name if verb == "RENAME" else None, (), is_conditional)
+
+
+def created_columns(statement: Statement) -> list[list[Token]] | None:
+    """The definitions in CREATE TABLE, each from the column's name on. None for CREATE TABLE ... LIKE."""
+    tokens = _after_name(statement)
+    if "LIKE" in (token.word for token in tokens[:2]):
+        return None
+    return list(filter(_is_column, _split(tokens[1:]))) if tokens and tokens[0].word == "(" else []
+
+
+def _after_name(statement: Statement) -> list[Token]:
+    return [token for token in statement.tokens if token.start >= statement.mentions[0].end]
+
+
+def _is_column(tokens: Sequence[Token]) -> bool:
+    return tokens[0].word not in _NOT_COLUMNS and [token.word for token in tokens[:2]] not in _NOT_COLUMN_PAIRS
+
+
+def _split(tokens: Sequence[Token]) -> list[list[Token]]:
+    """The parts between the commas outside parentheses, up to a closing one that has no opening one."""
+    parts: list[list[Token]] = [[]]
+    depth = 0
+    for token in tokens:
+        depth += (token.word == "(") - (token.word == ")")
+        if depth < 0:
+            break
+        if token.word == "," and not depth:
+            parts.append([])
+        else:
+            parts[-1].append(token)
+    return [part for part in parts if part]

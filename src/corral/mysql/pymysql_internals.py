@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 import pymysql
 import pymysql.connections
@@ -16,6 +16,9 @@ if TYPE_CHECKING:
 
     from pymysql.protocol import MysqlPacket
 
+_LOGIN_TIMEOUTS: Final = 3
+"""In units of ``connect_timeout``. A server may wait for DNS or LDAP during a login."""
+
 
 class StrictTlsConnection(pymysql.connections.Connection):
     """A connection that never falls back from required TLS to plain text."""
@@ -26,6 +29,16 @@ class StrictTlsConnection(pymysql.connections.Connection):
         """``prepare_socket`` is called before the server's greeting is read."""
         self._prepare_socket = prepare_socket
         super().__init__(**settings)
+
+    def connect(self, sock: Any = None) -> None:
+        """``connect_timeout`` ends with the TCP handshake, but a proxy may accept a connection and never greet."""
+        hidden: Any = self
+        usual = hidden._read_timeout, hidden._write_timeout
+        hidden._read_timeout = hidden._write_timeout = usual[0] or _LOGIN_TIMEOUTS * hidden.connect_timeout
+        try:
+            super().connect(sock)
+        finally:
+            hidden._read_timeout, hidden._write_timeout = usual
 
     def _get_server_information(self) -> None:
         self._prepare_socket(socket_of(self))

@@ -15,3 +15,9 @@ def test_keepalive_is_set_before_the_greeting(monkeypatch):
         with pytest.raises(pymysql.OperationalError, match="no connection"):
             servers.connect(servers.Address(*silent.getsockname()), read_timeout=0.05)
         assert watched == [silent.getsockname()]
+
+
+def test_a_login_without_a_greeting_ends(monkeypatch):
+    monkeypatch.setattr(servers, "CONNECT_TIMEOUT_S", 0.05)
+    with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(pymysql.OperationalError, match="timed out"):
+        servers.connect(servers.Address(*silent.getsockname()))

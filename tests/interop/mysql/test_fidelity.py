@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
@@ -156,7 +157,24 @@ def test_a_repair_refuses_a_mistake_in_hide(shop: Shop) -> None:
         (result,) = compare(mistaken, 0, lambda *_: None)
         with closing(Repair(mistaken, LIMIT_S)) as repair, pytest.raises(ReplicationError, match="matches no column"):
             repair.correct(result)
+        shop.at_target(f"DELETE FROM corral_replicator.selections WHERE task = '{mistaken.name}'")
+        with closing(Repair(mistaken, LIMIT_S)) as repair, pytest.raises(ReplicationError, match="matches no column"):
+            repair.correct(result)
     assert shop.at_target("SELECT * FROM @@.t") == ((1, None),)
+
+
+def test_values_from_before_an_upgrade_are_named(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:
+    shop.run(
+        "CREATE TABLE t (id INT PRIMARY KEY, mail TEXT, a INT NOT NULL, b DATE NOT NULL, c JSON, d ENUM('x') NOT NULL)",
+        "INSERT INTO t VALUES (1, 'secret', 1, '2020-01-01', '1', 'x')",
+    )
+    with shop.task(hidden=(f"{shop.name}.t.?",)) as task:
+        task.catch_up()
+    shop.at_target(f"DELETE FROM corral_replicator.selections WHERE task = '{task.settings.name}'")
+    shop.run("INSERT INTO t SELECT 2, mail, a, b, c, d FROM t")
+    with shop.task(hidden=(f"{shop.name}.t.?", f"{shop.name}.t.mail")) as task:
+        task.catch_up()
+    assert re.findall(r"\.t\.(\w+) is hidden, but the target has values", caplog.text) == ["mail"]
 
 
 def test_a_log_without_the_changes_is_refused(shop: Shop, tmp_path: Any) -> None:

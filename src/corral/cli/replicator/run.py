@@ -13,6 +13,7 @@ import click
 from corral import client
 from corral.cli.options import any_file, client_configuration_option, log_level_option
 from corral.cli.replicator.service import explained
+from corral.cli.replicator.task_changes import change_task
 from corral.cli.replicator.tasks_file import read_tasks
 from corral.cli.servers.foreground import own_command
 from corral.mysql.pipeline.from_task import make_run
@@ -64,7 +65,7 @@ def run(
         registry = Registry(zk, vault, "corral replicator run")
         for name, settings in tables.items():
             try:
-                await registry.change(name, settings)
+                await change_task(registry, name, settings)
             except UnknownTaskError:
                 await registry.create(name, settings)
 

@@ -18,6 +18,7 @@ from corral.cli.options import existing_file, json_option
 from corral.cli.output import print_json, print_rows, report_errors
 from corral.cli.replicator.processes import service_options
 from corral.cli.replicator.service import explained
+from corral.cli.replicator.task_changes import change_task
 from corral.cli.replicator.tasks_file import read_tasks
 from corral.cli.replicator.verify import comparison_options, verify_task
 from corral.mysql.settings import read_task
@@ -156,7 +157,7 @@ def create(file: Path, group: str | None, zookeeper: Service, key_file: Path) ->
         known = {each.name for each in await registry.all()}
         for name, settings in tables.items():
             if name in known:
-                await registry.change(name, settings)
+                await change_task(registry, name, settings)
             else:
                 await registry.create(name, settings, group)
             click.echo(f"{name}: {'changed' if name in known else 'created'}")

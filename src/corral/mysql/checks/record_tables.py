@@ -3,25 +3,24 @@
 from __future__ import annotations
 
 import re
-from dataclasses import replace
 from functools import partial
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.tables import Kind
+from corral.mysql.checks.names import check_hidden_fields
 from corral.mysql.findings import Finding, some
 from corral.mysql.schema.definitions import column_tokens, show_create_table
 from corral.mysql.schema.selection import TableName
 from corral.mysql.schema.tables import read_schema
 from corral.mysql.servers import query
 from corral.mysql.settings import BINARY_MODE, DECIMAL_MODE, TIME_MODE
-from corral.mysql.sinks.topic_clients import has_positions, topic_name
+from corral.mysql.sinks.topic_clients import has_positions
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
     from corral.kafka.admin.cluster import TopicState
-    from corral.mysql.schema.selection import Selection
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.settings import TaskSettings
 
@@ -36,10 +35,7 @@ def check_record_tables(
     selection = settings.selection
     assert settings.source_topics is not None
     schemas = {name: schema for name in topics if name and (schema := read_schema(target, selection.target(name)))}
-    for pattern in selection.hidden:
-        if not any(sign in pattern for sign in "*?[") and not _hides(selection, pattern, target):
-            problem = f"hide: {pattern} matches no column that is copied"
-            yield Finding(True, problem, "write the table as in the name of its topic, and correct hide or include")
+    yield from check_hidden_fields(selection, target)
     divided = [schema for name, schema in schemas.items() if len(topics[name].partitions) > 1]
     if unique := [schema.name for schema in divided if len(schema.unique_keys) > 1]:
         problem = f"partitions have no common order, so the task may stop when a unique value moves in {some(unique)}"
@@ -88,13 +84,3 @@ def _defaults(schema: TableSchema, definition: str) -> Iterator[str]:
         pairs = pairwise(token.word for token in tokens.get(column.name.lower(), ()))
         if column.is_nullable and any(word == "DEFAULT" and value != "NULL" for word, value in pairs):
             yield column.name
-
-
-def _hides(selection: Selection, pattern: str, target: Any) -> bool:
-    """Whether a pattern without wildcards names a column. Its topic may come later."""
-    name = TableName(*pattern.split(".")[:2])
-    can_have_topic = selection.has(name) and topic_name("", name) == f".{name}"
-    schema = read_schema(target, selection.target(name)) if can_have_topic else None
-    sources = {new.lower(): old for old, new in selection.column_names(name).items()}
-    columns = [sources.get(column.name.lower(), column.name) for column in (schema.columns if schema else ())]
-    return bool(replace(selection, hidden=(pattern,)).hidden_columns(name, columns))

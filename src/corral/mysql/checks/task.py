@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import re
 from collections import Counter
 from contextlib import ExitStack, closing
@@ -16,6 +15,7 @@ import pymysql
 from corral.mysql.binlog.events import Heartbeat, TransactionStart
 from corral.mysql.binlog.stream import Stream
 from corral.mysql.checks.binlog import check_binlog, check_time_format
+from corral.mysql.checks.names import check_names, is_plain
 from corral.mysql.checks.record_tables import check_record_tables
 from corral.mysql.errors import HopelessError, ReplicationError
 from corral.mysql.findings import Finding, some
@@ -43,15 +43,13 @@ if TYPE_CHECKING:
     from corral.mysql.servers import Address
     from corral.mysql.settings import TaskSettings, Topics
 
-__all__ = ["Finding", "check_filters", "check_names", "check_new_names", "check_task"]
+__all__ = ["Finding", "check_filters", "check_task"]
 
 _ON_SOURCE: Final = ("REPLICATION SLAVE", "REPLICATION CLIENT")
 _ON_TARGET: Final = ("SELECT", "INSERT", "UPDATE", "DELETE", "CREATE", "ALTER", "DROP", "INDEX", "REFERENCES")
 _GRANT: Final = re.compile(r"GRANT (?P<rights>.+?) ON (?P<scope>\S+) TO ")
 _ALL: Final = "ALL PRIVILEGES"
 _DENIED: Final = (1044, 1045, 1142, 1227)
-
-log = logging.getLogger("corral.replicator")
 
 
 def check_task(settings: TaskSettings) -> list[Finding]:
@@ -133,39 +131,6 @@ def _check_source(settings: TaskSettings, source: Source, connection: Any, names
     yield from check_names(settings, source, names)
     yield from check_filters(settings, source, names)
     yield from _check_cascades(settings, source, names)
-
-
-def check_names(
-    settings: TaskSettings, source: Source, names: list[TableName], checked: list[list[str]] | None = None
-) -> Iterator[Finding]:
-    """Whether the source has the tables and columns that the settings name.
-
-    Columns in ``checked``, the patterns of an earlier run, were right then. Their tables may be excluded now.
-    """
-    selection, known = settings.selection, {name for each in (checked or [])[2:4] for name in each}
-    hidden = tuple(pattern for pattern in selection.hidden if pattern not in known)
-    tables = {old.rpartition(".")[0] for old, new in selection.renamed.items() if f"{old}={new}" not in known}
-    renamed = {old: new for old, new in selection.renamed.items() if old.rpartition(".")[0] in tables}
-    yield from _check_letter_case(settings.selection, source)
-    yield from _check_column_names(replace(selection, renamed=renamed), source, names)
-    yield from _check_hidden(replace(selection, hidden=hidden), source, names)
-    if settings.newest_by is not None:
-        yield from _check_newest_by(settings.newest_by, settings.selection, source, names)
-
-
-def check_new_names(settings: TaskSettings, source: Source, stored: list[list[str]] | None) -> Iterator[Finding]:
-    """As :func:`check_names`, for a task that has run with the ``stored`` patterns.
-
-    Earlier versions have stored fewer of them, or none. Then a name without a column may be that of a dropped one, so
-    a mistake in ``hide`` is only a warning.
-    """
-    stored = stored or []
-    checked = [*stored, *settings.patterns[len(stored) :]]
-    if checked != settings.patterns:
-        yield from check_names(settings, source, source.tables(settings.selection), checked)
-    if settings.selection.hidden and not stored[2:]:
-        for finding in _check_hidden(settings.selection, source, source.tables(settings.selection)):
-            log.warning("task %s: %s: %s", settings.name, finding.problem, finding.remedy)
 
 
 def _check_log_rights(settings: TaskSettings, source: Source, connection: Any) -> Iterator[Finding]:
@@ -257,53 +222,13 @@ def _check_tables(settings: TaskSettings, source: Source, connection: Any, names
         )
 
 
-def _check_letter_case(selection: Selection, source: Source) -> Iterator[Finding]:
-    tables = [".".join(key.split(".")[:2]) for key in selection.renamed]
-    wrong = [each for each in (*selection.include, *selection.exclude, *tables) if each != each.lower()]
-    if source.folds_names and wrong:
-        problem = f"the source has lower_case_table_names=1, so these names match nothing: {some(wrong)}"
-        yield Finding(True, problem, "write them in small letters")
-    if source.variable("lower_case_table_names") == "2":
-        problem = "the source has lower_case_table_names=2, and the task tells names apart by their case"
-        yield Finding(False, problem, "create and name all copied tables in small letters")
-
-
-def _check_hidden(selection: Selection, source: Source, names: list[TableName]) -> Iterator[Finding]:
-    columns = {
-        name: [column.name for column in schema.columns] for name in names if (schema := source.cached_schema(name))
-    }
-    for pattern in selection.hidden if names else ():
-        alone = replace(selection, hidden=(pattern,))
-        if not any(alone.hidden_columns(name, each) for name, each in columns.items()):
-            remedy = "correct hide or include, or end the name with * if the column is not there at present"
-            yield Finding(_is_plain(pattern), f"hide: {pattern} matches no column that is copied", remedy)
-
-
-def _check_newest_by(column: str, selection: Selection, source: Source, names: list[TableName]) -> Iterator[Finding]:
-    def lacks(name: TableName) -> bool:
-        # Conflicts are decided by the names at the target, so a renamed column can be given by either name.
-        schema, renamed = source.cached_schema(name), selection.column_names(name)
-        wanted = renamed.get(column.lower(), column)
-        columns = {each.name for each in schema.columns} if schema else set()
-        copied = columns - selection.hidden_columns(name, columns)
-        return schema is not None and all(renamed.get(each.lower(), each) != wanted for each in copied)
-
-    lacking = list(filter(lacks, names))
-    if lacking:
-        yield Finding(
-            lacking == names,
-            f"newest_by: no column {column} is copied of {some(lacking)}, so the older row can win a conflict there",
-            "correct newest_by, also its letter case, or add the column and do not hide it",
-        )
-
-
 def check_filters(settings: TaskSettings, source: Source, names: list[TableName]) -> Iterator[Finding]:
     """Whether each condition of ``where`` has tables, and works for them."""
     selection = settings.selection
     for pattern, condition in selection.where.items() if names else ():
         if not any(map(replace(selection, where={pattern: condition}).condition, names)):
             yield Finding(
-                _is_plain(pattern), f"where: {pattern} matches no table that is copied", "correct where or include"
+                is_plain(pattern), f"where: {pattern} matches no table that is copied", "correct where or include"
             )
     for name in filter(selection.condition, names):
         if (schema := source.cached_schema(name)) is not None:
@@ -326,11 +251,6 @@ def check_filters(settings: TaskSettings, source: Source, names: list[TableName]
                 )
 
 
-def _is_plain(pattern: str) -> bool:
-    """A pattern may be meant for tables that come later. A plain name is a mistake that lets values through."""
-    return not any(sign in pattern for sign in "*?[")
-
-
 def _check_cascades(settings: TaskSettings, source: Source, names: list[TableName]) -> Iterator[Finding]:
     if source.variable("innodb_native_foreign_keys") == "OFF":
         # MySQL from 9.6 on logs what its foreign keys do, unless it leaves them to InnoDB.
@@ -349,22 +269,6 @@ def _check_cascades(settings: TaskSettings, source: Source, names: list[TableNam
     if filtered and not settings.writes_records:
         problem = f"where leaves out rows of {some(filtered)}, so each cascade from there copies the children again"
         yield Finding(False, problem, "do not filter these tables if their rows are often deleted")
-
-
-def _check_column_names(selection: Selection, source: Source, names: list[TableName]) -> Iterator[Finding]:
-    for name in sorted(selection.with_column_names()):
-        schema = source.cached_schema(name) if name in names else None
-        existing = {column.name.lower(): column.name for column in schema.columns} if schema is not None else {}
-        renamed = selection.column_names(name)
-        for column, new in renamed.items():
-            if column not in existing:
-                yield Finding(
-                    True, f"rename: {name} has no column {column}, or is not copied", "correct rename or include"
-                )
-            elif new.lower() in existing and new.lower() not in renamed:
-                yield Finding(True, f"rename: {name} has a column {new} already", "choose another name in rename")
-        if len({new.lower() for new in renamed.values()}) < len(renamed):
-            yield Finding(True, f"rename: two columns of {name} get the same name", "choose another name in rename")
 
 
 def _check_target(connection: Any) -> Iterator[Finding]:

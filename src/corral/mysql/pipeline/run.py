@@ -13,7 +13,8 @@ import pymysql
 from corral.mysql.binlog.events import Heartbeat
 from corral.mysql.binlog.stream import Stream
 from corral.mysql.checks.binlog import check_binlog, check_replica
-from corral.mysql.checks.task import check_filters, check_names, check_new_names, check_task
+from corral.mysql.checks.names import check_names, check_new_names
+from corral.mysql.checks.task import check_filters, check_task
 from corral.mysql.errors import ConflictError, HopelessError, PurgedError, ReplicationError, UnreachableError
 from corral.mysql.findings import raise_for_errors
 from corral.mysql.pipeline.delays import find_delay

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
 
-from corral.mysql.checks.task import check_new_names
+from corral.mysql.checks.names import check_new_names
 from corral.mysql.errors import ConflictError, ReplicationError
 from corral.mysql.findings import raise_for_errors
 from corral.mysql.schema.statement_tokens import with_other_names
@@ -72,8 +72,10 @@ class Repair:
         Raises ReplicationError if the task is not running, or the opposite one of a two-way task, or if the settings
         have a new name that the source lacks.
         """
-        # With a mistake in ``hide``, all rows differ, and would get the values.
-        raise_for_errors(check_new_names(self._settings, self._source, self._target.stored_patterns()))
+        # With a mistake in ``hide``, all rows differ, and would get the values. So if the task has not stored its
+        # patterns, all of ``hide`` counts as new.
+        stored = self._target.stored_patterns() or [[], [], []]
+        raise_for_errors(check_new_names(self._settings, self._source, stored))
         schema = self._source.schema(result.name)
         if schema is None:
             return 0

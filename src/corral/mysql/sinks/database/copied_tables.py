@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import logging
 from enum import Enum
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
+from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.changes import parse_statement
 from corral.mysql.servers import quoted, text_literal
 from corral.mysql.sinks.database.checkpoints import selection_of
+from corral.mysql.sinks.database.row_statements import hidden_value
 from corral.mysql.source.snapshot import Phase, TableState
 
 if TYPE_CHECKING:
@@ -21,6 +23,9 @@ if TYPE_CHECKING:
     from corral.mysql.sinks.database.target import Target
     from corral.mysql.source.database import Source
     from corral.mysql.source.snapshot import Snapshot
+
+_SAMPLE_ROWS: Final = 10_000
+"""So that the search for hidden values does not hold up the start of a task."""
 
 log = logging.getLogger("corral.replicator")
 
@@ -127,6 +132,8 @@ class CopiedTables:
                 )
         if before.hidden != self._selection.hidden:
             self._discard_with_other_hidden_columns(before)
+        elif fills_empty and not stored:
+            self._warn_of_hidden_values()
         self._target.store_patterns(patterns)
         self._target.commit()
         self._adjustments.adjust_all(self._complete)
@@ -139,6 +146,27 @@ class CopiedTables:
                 self.refuse_shared_snapshot(name, "other columns are hidden")
                 log.warning("%s is copied again, because other columns are hidden", name)
                 self.discard(name)
+
+    def _warn_of_hidden_values(self) -> None:
+        """The first release has not stored ``hide``. The values may be the target's own, so they are left there."""
+        for name in sorted(filter(self._selection.hidden_patterns, self._complete)):
+            table = self._selection.target(name)
+            schema, columns = self._target.schema(table), self.columns(name)
+            hidden = self._selection.hidden_columns(name, columns)
+            for source_name, column in zip(columns, schema.columns if schema else (), strict=True):
+                if source_name not in hidden or column.is_generated:
+                    continue
+                first_rows = f"SELECT {quoted(column.name)} AS v FROM {quoted(*table)} LIMIT {_SAMPLE_ROWS}"
+                empty = hidden_value(column).decode()
+                # With text, a column of JSON would be compared as a JSON string.
+                value = "CAST(v AS CHAR)" if column.kind is Kind.JSON else "v"
+                if self._target.query(f"SELECT 1 FROM ({first_rows}) t WHERE NOT {value} <=> {empty} LIMIT 1"):
+                    log.warning(
+                        "%s.%s is hidden, but the target has values in it: unless they are its own, take a new snapshot"
+                        " of the table (corral replicator task snapshot)",
+                        name,
+                        source_name,
+                    )
 
     def columns(self, name: TableName) -> list[str]:
         """The columns that a table has at the task's position, by their names at the source."""

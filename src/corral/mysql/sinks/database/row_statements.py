@@ -147,7 +147,7 @@ class RowWriter:
                         f"{target.name}.{name} is hidden, and its type has no empty value: allow NULL for it at the"
                         " target, and start the task again"
                     )
-                self._constants.append((quoted(name).encode(), _nothing(other)))
+                self._constants.append((quoted(name).encode(), hidden_value(other)))
                 continue
             charset = _charset(column, other, collations)
             writer = literal_writer(column.kind, charset)
@@ -360,7 +360,7 @@ def _is_inserted(each: _Field) -> bytes:
     return b"%s = VALUES(%s)" % (each.name, each.name)
 
 
-def _nothing(column: TableColumn) -> bytes:
+def hidden_value(column: TableColumn) -> bytes:
     """What a hidden column has at the target."""
     if column.is_nullable:
         return b"NULL"

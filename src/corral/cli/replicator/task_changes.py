@@ -1,0 +1,36 @@
+"""Gives a task that exists the settings of a file."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any
+
+import click
+import pymysql
+
+from corral.mysql.checks.names import check_added_hide
+from corral.mysql.settings import read_task
+from corral.system.settings.errors import ConfigError
+
+if TYPE_CHECKING:
+    from corral.mysql.tasks.registry import Registry
+
+
+async def change_task(registry: Registry, name: str, settings: dict[str, Any]) -> None:
+    """Raises UnknownTaskError, and ConfigError if a name that is new in ``hide`` matches no column.
+
+    A worker checks that, too, but only against what a run has stored. The first release has stored nothing, so the
+    settings that are replaced here are all that tells a mistake from a column that was dropped.
+    """
+    earlier = (await registry.get(name)).settings.get("hide", [])
+    try:
+        findings = await asyncio.to_thread(
+            check_added_hide, read_task(name, settings), [earlier] if isinstance(earlier, str) else earlier
+        )
+    except pymysql.MySQLError as error:
+        # Only the workers have to reach the databases.
+        click.echo(f"Warning: {name}: the new names in hide cannot be checked from here: {error.args[-1]}", err=True)
+        findings = []
+    if errors := [f"{each.problem}: {each.remedy}" for each in findings if each.is_error]:
+        raise ConfigError(f"{name} keeps its settings: {'; '.join(errors)}")
+    await registry.change(name, settings)

@@ -52,7 +52,7 @@ def _check_modes(schemas: Iterable[TableSchema], stated: Mapping[str, str]) -> I
     for schema in schemas:
         for column in schema.columns:
             setting = BINARY_MODE if column.kind is Kind.STRING and not column.charset else _MODES.get(column.kind)
-            if setting and setting not in stated:
+            if setting and setting not in stated and column.data_type != "uuid":
                 columns.setdefault(setting, []).append(f"{schema.name}.{column.name}")
     for setting, names in columns.items():
         problem = f"records without schemas do not tell the form of {some(names)}, which stops the task"
@@ -68,6 +68,11 @@ def check_debezium_tables(definitions: Mapping[TableSchema, str]) -> Iterator[Fi
         f"{each.name}.{column.name}" for each in definitions for column in each.columns if column.kind is Kind.FLOAT
     ]:
         problem = f"Debezium's snapshot has only six digits of {some(floats)}"
+        yield Finding(False, problem, "compare these columns with the source")
+    if uuids := [
+        f"{each.name}.{column.name}" for each in definitions for column in each.columns if column.data_type == "uuid"
+    ]:
+        problem = f"Debezium's stream has another value for each UUID that ends with 00 in {some(uuids)}"
         yield Finding(False, problem, "compare these columns with the source")
     if children := [each.name for each, text in definitions.items() if _CASCADE.search(text)]:
         problem = f"before MySQL 9.6, Debezium has no records for what foreign keys change in {some(children)}"

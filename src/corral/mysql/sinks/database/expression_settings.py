@@ -34,8 +34,10 @@ def read_expression_settings(query: Query) -> dict[str, str]:
 
 
 def assignment(name: str, value: str) -> str:
-    """For ``SET``."""
-    return f"{name} = {value if value.isdigit() else text_literal(value)}"
+    """For ``SET``. People read it, too."""
+    if value.isdigit():
+        return f"{name} = {value}"
+    return f"{name} = '{value}'" if value.isidentifier() else f"{name} = {text_literal(value)}"
 
 
 def differing_settings(of_source: Mapping[str, str], target: Query) -> dict[str, str]:

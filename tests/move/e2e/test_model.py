@@ -389,7 +389,12 @@ def streams_groups_are_not_listed(patch):
     patch.setattr(plan, "read_groups", read)
 
 
+async def trust(*_):
+    pass
+
+
 def restore_replaces_timestamps(patch):
+    patch.setattr(appending.Appender, "_compare", trust)
     patch.setattr(restoring, "time_rules", lambda _: {})
 
 
@@ -398,11 +403,8 @@ def group_offsets_are_not_translated(patch):
 
 
 def restore_repeats_an_object(patch):
-    async def trust(*_):
-        pass
-
     patch.setattr(appending, "prepare_batches", lambda *arguments: records.prepare_batches(*arguments[:3]))
-    patch.setattr(appending.Appender, "_check_last", trust)
+    patch.setattr(appending.Appender, "_compare", trust)
 
 
 def backup_forgets_what_is_missing(patch):

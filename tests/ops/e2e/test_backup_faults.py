@@ -75,6 +75,23 @@ def test_a_file_that_has_lost_its_content_is_saved_again(brokers, tmp_path):
     assert "Saved 10 records" in command("backup", tmp_path, "-b", source.address)
 
 
+@pytest.mark.parametrize("origin", ["partition", "backup"])
+def test_a_file_from_elsewhere_is_damage_in_an_unfinished_backup(brokers, tmp_path, origin):
+    topic = f"swapped-{origin}"
+    for index, broker in enumerate(brokers):
+        broker.create_topic(topic, 2)
+        for partition in range(2):
+            fill(broker, topic, [(index, partition)], partition=partition)
+        command("backup", tmp_path / str(index), "-b", broker.address, "--topic", topic)
+    own, neighbour, foreign, _ = sorted(tmp_path.rglob("*.zst"))
+    (tmp_path / "0" / COMPLETE).unlink()
+    own.write_bytes((neighbour if origin == "partition" else foreign).read_bytes())
+    backup = ["backup", tmp_path / "0", "-b", brokers[0].address]
+    assert "written under another name, or for another backup" in command(*backup, status=1)
+    own.unlink()
+    assert "Saved 2 records" in command(*backup)
+
+
 def test_a_backup_does_not_continue_with_another_log(brokers, tmp_path):
     source, target = brokers
     for broker in brokers:
@@ -131,23 +148,53 @@ def test_resume_refuses_a_topic_that_ends_with_a_transaction_marker(brokers, tmp
     assert "other records" in command("restore", tmp_path, "-b", brokers[1].address, "--yes", "--resume", status=1)
 
 
-def test_resume_refuses_a_longer_topic_that_compaction_has_left_nothing_to_compare_of(brokers, tmp_path, monkeypatch):
-    async def find_nothing(*_):
-        return []
+@pytest.mark.parametrize("field", ["value", "key", "headers", "timestamp"])
+def test_resume_compares_each_record(brokers, tmp_path, field):
+    topic = f"each-{field}"
+    usual = {"value": "v", "key": "k", "headers": {"h": "1"}, "timestamp": MONTH_AGO_MS}
+    other = {"value": "w", "key": None, "headers": {"h": "2"}, "timestamp": MONTH_AGO_MS + 1}
+    for broker, second in zip(brokers, (usual, usual | {field: other[field]}), strict=True):
+        broker.create_topic(topic, retention_ms=-1)
+        producer = producer_of(broker)
+        for record in (usual, second, usual):
+            producer.produce(topic, **record)
+        assert producer.flush(LIMIT_S) == 0
+    command("backup", tmp_path, "-b", brokers[0].address, "--topic", topic)
+    assert "first at offset 1" in command("restore", tmp_path, "-b", brokers[1].address, "--yes", "--resume", status=1)
 
-    async def walk_nothing(*_):
-        for each in ():
-            yield each
 
-    for broker, numbers in zip(brokers, (range(3), range(5, 10)), strict=True):
-        broker.create_topic("busy")
-        fill(broker, "busy", numbers)
-    command("backup", tmp_path, "-b", brokers[0].address, "--topic", "busy")
+def test_resume_accepts_only_gaps_that_compaction_explains(brokers, tmp_path, monkeypatch):
+    source, target = brokers
+    walk = appending.walk
+
+    async def walk_with_gap(*arguments):
+        async for offset, record in walk(*arguments):
+            if offset != gap:
+                yield offset, record
+
+    source.create_topic("busy", cleanup_policy="compact")
+    for key in "abac":
+        fill(source, "busy", [key], key=key)
+    command("backup", tmp_path, "-b", source.address, "--topic", "busy")
+    restore = ["restore", tmp_path, "-b", target.address, "--yes", "--resume"]
+    command(*restore)
     # These brokers do not compact.
-    monkeypatch.setattr(appending, "fetch_records", find_nothing)
-    monkeypatch.setattr(appending, "walk", walk_nothing)
-    output = command("restore", tmp_path, "-b", brokers[1].address, "--yes", "--resume", status=1)
-    assert "has more records than the backup" in output
+    monkeypatch.setattr(appending, "walk", walk_with_gap)
+    gap = 0
+    command(*restore)
+    gap = 1
+    assert "lacks records of the backup" in command(*restore, status=1)
+
+
+def test_resume_keeps_times_in_a_topic_with_its_own_rules(brokers, tmp_path):
+    source, target = brokers
+    source.create_topic("stamped", retention_ms=-1)
+    fill(source, "stamped", range(3), timestamp=MONTH_AGO_MS)
+    target.create_topic("stamped", message_timestamp_type="LogAppendTime", retention_bytes=1 << 30)
+    command("backup", tmp_path, "-b", source.address, "--topic", "stamped")
+    assert "retention.bytes is" in command("restore", tmp_path, "-b", target.address, "--yes", "--resume")
+    assert target.records("stamped") == source.records("stamped")
+    wait_until(lambda: settings_of(target, "stamped")["message.timestamp.type"] == "LogAppendTime")
 
 
 def test_resume_gives_a_topic_the_settings_that_it_lacks(brokers, tmp_path):

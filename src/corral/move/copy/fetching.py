@@ -28,7 +28,7 @@ from corral.move.copy.batches import select
 from corral.move.errors import PartitionError
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
+    from collections.abc import AsyncGenerator, Callable
 
     from corral.kafka.client.properties import ClientProperties
     from corral.system.backoff import Backoff
@@ -159,7 +159,7 @@ async def _leader_after(client: MoveClient, partition: TopicPartition, error_cod
 
 async def walk(
     client: MoveClient, topic: str, index: int, first: int = 0, stop: int | None = None, *, settled: bool = False
-) -> AsyncIterator[tuple[int, Record]]:
+) -> AsyncGenerator[tuple[int, Record]]:
     """The committed records between two offsets, each with its offset. Without ``stop`` it goes to the end.
 
     ``settled``: wait for transactions that are not complete yet. A partition that does not exist has no records. Raises

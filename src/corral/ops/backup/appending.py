@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_left
+from contextlib import aclosing
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.admin.single_records import fetch_records
@@ -38,11 +40,16 @@ class Appender:
     So the partition's end offset tells how many records an interrupted restore has written.
     """
 
-    def __init__(self, target: ClientProperties, partition: TopicPartition, max_bytes: int) -> None:
+    def __init__(
+        self, target: ClientProperties, partition: TopicPartition, max_bytes: int, *, is_compacted: bool
+    ) -> None:
         self._client = MoveClient(target)
         self._partition = partition
         self._name = f"{partition} at {target.bootstrap_servers}"
         self._max_bytes = max_bytes
+        self._is_compacted = is_compacted
+        self._absent: set[bytes] = set()
+        """The keys of records that the partition lacks, and that no later record of the backup has replaced yet."""
         self._producer: InitProducerIdResponse | None = None
         self._sequence = 0
         self._end = 0
@@ -57,7 +64,6 @@ class Appender:
         """
         translated: dict[int, int] = {}
         count = 0
-        last: Copied | None = None
         async with self._client:
             self._end = present = await self._client.retry(lambda: self._client.offset(self._partition, LATEST))
             for stored in objects:
@@ -69,36 +75,52 @@ class Appender:
                         translated.setdefault(old, count + bisect_left(offsets, old))
                 done = min(max(present - count, 0), len(offsets))
                 if done:
-                    last = prepare_batches(stored, data, self._max_bytes, offsets[done - 1])[0]
+                    await self._compare(batches, range(count, count + done))
                 if done < len(offsets):
-                    await self._check_last(last, present - 1)
-                    last = None
+                    self._check_absent()
                     await self._append(
                         prepare_batches(stored, data, self._max_bytes, offsets[done]) if done else batches
                     )
                 count += len(offsets)
                 advance(len(stored.offsets))
-            await self._check_last(last, count - 1)
+            self._check_absent()
         return {old: translated.get(old, count) for old in wanted}
 
-    async def _check_last(self, batch: Copied | None, offset: int) -> None:
-        """Raise BackupError if the record at an offset is not the first of a batch, as an earlier restore wrote it."""
-        if batch is None or offset < await self._client.offset(self._partition, EARLIEST):
-            return
-        expected = next(read_records(bytes(batch.data)))
-        found = [record async for _, record in walk(self._client, *self._partition, offset, offset + 1)]
-        if found:
-            is_other = (found[0].key, found[0].value) != (expected.key, expected.value)
-        else:
-            # Compaction may have removed it. But what is there and hidden is a transaction's, and so not a restore's.
-            is_other = any(each.offset == offset for each in await fetch_records(self._client, self._partition, offset))
-            if not is_other and offset + 1 < self._end:
-                raise BackupError(
-                    f"{self._name} has more records than the backup, and compaction has removed the one that would show"
-                    " whether a restore wrote them: leave the topic out with --topic, or delete it and restore again"
-                )
-        if is_other:
-            raise BackupError(f"{self._name} has other records than the backup: delete the topic, and restore again")
+    async def _compare(self, batches: Sequence[Copied], offsets: range) -> None:
+        """Raise BackupError unless these offsets have the records of the batches, as an earlier restore wrote them."""
+        # The caller names what the partition has deleted.
+        first = max(offsets.start, await self._client.retry(lambda: self._client.offset(self._partition, EARLIEST)))
+        records = (record for batch in batches for record in read_records(bytes(batch.data), errors="surrogateescape"))
+        expected = islice(zip(offsets, records, strict=False), first - offsets.start, None)
+        async with aclosing(walk(self._client, *self._partition, first, offsets.stop)) as walking:
+            found = await anext(walking, None)
+            for offset, record in expected:
+                if record.key is not None:
+                    self._absent.discard(record.key)
+                if found is not None and found[0] == offset:
+                    is_other = found[1]._replace(offset=record.offset) != record
+                    found = await anext(walking, None)
+                else:
+                    is_other = not self._is_compacted or (offset + 1 == self._end and await self._is_hidden(offset))
+                    # Compaction also removes tombstones, and records without a key.
+                    if record.key is not None and record.value is not None:
+                        self._absent.add(record.key)
+                if is_other:
+                    raise BackupError(
+                        f"{self._name} has other records than the backup, first at offset {offset}: delete the topic,"
+                        " and restore again"
+                    )
+
+    async def _is_hidden(self, offset: int) -> bool:
+        """What is there although a consumer does not get it is a transaction's, and so not a restore's."""
+        return any(each.offset == offset for each in await fetch_records(self._client, self._partition, offset))
+
+    def _check_absent(self) -> None:
+        if self._absent:
+            raise BackupError(
+                f"{self._name} lacks records of the backup, and --resume cannot tell whether a restore wrote them"
+                " before compaction removed them: leave the topic out with --topic, or delete it and restore again"
+            )
 
     async def _append(self, batches: Sequence[Copied]) -> None:
         start = 0

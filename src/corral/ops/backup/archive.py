@@ -10,7 +10,8 @@
     complete.json                                     size and SHA-256 of each other object; written last
 
 The names of a partition's objects cover its planned offsets without a gap. An object is there completely or not at all,
-so an interrupted backup can continue after the last one.
+so an interrupted backup can continue after the last one. Until ``complete.json`` exists, only a label ties compressed
+batches to their name and their backup. It is a skippable frame at their start (RFC 8878, 3.1.2), which readers ignore.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ import hashlib
 import io
 import json
 import os
+import struct
 from collections import defaultdict
 from contextlib import contextmanager
 from pathlib import Path
@@ -40,6 +42,7 @@ PLAIN_BATCHES: Final = "batches"
 DELETED: Final = "deleted"
 _RECORDS: Final = "records/"
 _OWNER_ONLY: Final = 0o077
+_LABEL_HEADER: Final = struct.pack("<II", 0x184D2A50, hashlib.sha256().digest_size)
 
 
 class BackupError(Exception):
@@ -161,9 +164,16 @@ class RecordingArchive(Archive):
     def __init__(self, location: str) -> None:
         super().__init__(location)
         self._seen: dict[str, dict[str, Any]] = {}
+        self.identity = ""
+        """What tells this backup from others. Set it before records are written or read."""
+
+    def _label(self, name: str) -> bytes:
+        return _LABEL_HEADER + hashlib.sha256(f"{self.identity} {name}".encode()).digest()
 
     def put(self, name: str, data: bytes) -> None:
         """See :class:`Archive`."""
+        if name.endswith(BATCHES):
+            data = self._label(name) + data
         super().put(name, data)
         self._seen[name] = describe_object(data)
 
@@ -173,6 +183,9 @@ class RecordingArchive(Archive):
         described = describe_object(data)
         if self._seen.setdefault(name, described) != described:
             raise BackupError(f"{name} in {self.location} differs from what was written")
+        # Earlier versions wrote no label.
+        if name.endswith(BATCHES) and data.startswith(_LABEL_HEADER) and not data.startswith(self._label(name)):
+            raise BackupError(f"{name} is damaged: it was written under another name, or for another backup")
         return data
 
     def finish(self) -> None:

@@ -74,6 +74,11 @@ class Plan:
     topics: list[Topic] = field(default_factory=list)
     groups: list[Group] = field(default_factory=list)
 
+    @property
+    def identity(self) -> str:
+        """What tells this backup from others. It stays the same when the plan is extended."""
+        return json.dumps([self.made, *(topic.identity for topic in self.topics)])
+
     def encode(self) -> bytes:
         """As it is stored."""
         groups = {

@@ -22,7 +22,7 @@ from corral.move.inventory import (
     read_ends,
     read_topics,
 )
-from corral.move.topic_settings import NO_TIME_RULES, TargetDefaults, batch_limit, time_rules, unmet
+from corral.move.topic_settings import NO_TIME_RULES, TargetDefaults, batch_limit, losses, time_rules, unmet
 from corral.ops.backup.appending import Appender
 from corral.ops.backup.archive import BackupError, record_objects
 from corral.ops.backup.records import inspect_topic
@@ -135,14 +135,16 @@ class TopicRestore:
             if there is not None and there.partitions != partitions:
                 raise BackupError(f"{topic.name} has {there.partitions} partitions, and {partitions} in the backup")
             replicas = min(topic.replication_factor, brokers)
+            own = {} if there is None else {key: there.settings[key] for key in there.settings.keys() - overrides}
+            # Its own timestamp rules must be suspended, too.
             settings, warnings = defaults.settings_for(
-                topic.name, {**topic.settings, **overrides}, topic.inherited, replicas
+                topic.name, {**topic.settings, **time_rules(own), **overrides}, topic.inherited, replicas
             )
             effective = defaults.values | settings
             is_compacted = "compact" in effective.get("cleanup.policy", "")
             contents = inspect_topic(archive, topic, self._objects, effective, advance, parses=is_compacted)
             self.topics.append(RestoredTopic(topic, NewTopic(partitions, replicas, settings), effective, contents))
-            self.warnings += [*warnings, *self.topics[-1].warnings()]
+            self.warnings += [*warnings, *self.topics[-1].warnings(), *losses(topic.name, effective, effective | own)]
 
     def write(self, advance: Callable[[int], None]) -> list[str]:
         """Write the records, then the offsets of groups. Returns a message for each group that the cluster refuses."""
@@ -201,14 +203,16 @@ class TopicRestore:
                 committed[partition].add(offset)
         turns = asyncio.Semaphore(_PARTITIONS_AT_ONCE)
 
-        async def write(partition: TopicPartition, max_bytes: int) -> dict[int, int]:
+        async def write(partition: TopicPartition, topic: RestoredTopic) -> dict[int, int]:
+            there = self.existing.get(partition.topic)
+            is_compacted = there is not None and there.is_compacted
             async with turns:
-                appender = Appender(self._target, partition, max_bytes)
+                appender = Appender(self._target, partition, batch_limit(topic.effective), is_compacted=is_compacted)
                 return await appender.restore(self._archive, self._objects[partition], committed[partition], advance)
 
-        limits = {
-            TopicPartition(topic.saved.name, partition): batch_limit(topic.effective)
+        topics = {
+            TopicPartition(topic.saved.name, partition): topic
             for topic in self.topics
             for partition in range(topic.new.partitions)
         }
-        return dict(zip(limits, await asyncio.gather(*(write(*each) for each in limits.items())), strict=True))
+        return dict(zip(topics, await asyncio.gather(*(write(*each) for each in topics.items())), strict=True))

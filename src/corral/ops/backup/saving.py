@@ -82,6 +82,7 @@ class Backup:
             if self.warnings and not self.plan.topics:
                 raise BackupError(f"there is no topic to save. {self.warnings[0]}")
             self.warnings += describe_unseen_groups(source) if source else []
+        archive.identity = self.plan.identity
         # A plan of an older format is written again, because the further objects have the new format.
         archive.put(PLAN, self.plan.encode())
         if znodes is not None:

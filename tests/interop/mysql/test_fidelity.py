@@ -450,6 +450,23 @@ def test_the_comparison_misses_nothing(shop: Shop) -> None:
     assert changed(shop.task("a", "b", renamed={f"{shop.name}.b": "a"})) == [[], ["`id` = 2"]]
 
 
+def test_a_repair_computes_generated_columns_again(shop: Shop) -> None:
+    shop.run("CREATE TABLE t (id INT PRIMARY KEY, third DOUBLE AS (id / 3) STORED)", "INSERT INTO t (id) VALUES (1)")
+    with shop.task() as task:
+        task.catch_up()
+        shop.at_target(
+            "FLUSH TABLES",
+            "SET div_precision_increment = 12",
+            "DELETE FROM @@.t",
+            "INSERT INTO @@.t (id) VALUES (1)",
+            "FLUSH TABLES",
+        )
+        (result,) = compare(task.settings, 0, lambda *_: None)
+        with closing(Repair(task.settings, LIMIT_S)) as repair:
+            assert repair.correct(result) == 1
+        shop.assert_same(task, "t")
+
+
 def test_a_repair_exchanges_unique_values(shop: Shop) -> None:
     shop.run("CREATE TABLE t (id INT PRIMARY KEY, u INT UNIQUE)", "INSERT INTO t VALUES (1, 1), (2, 2)")
     with shop.task() as task:

@@ -153,8 +153,10 @@ class Repair:
         due = [each for each, rows in wanted.items() if self._read(result, reader, each) == rows]
         # MySQL leaves out an UPDATE of JSON to an equal value, such as from 1.5 to 1.50.
         has_json = self._types is not None and bool(self._types.columns)
+        # If only generated columns differ, MariaDB leaves out the UPDATE, and does not store their new values.
+        can_update = all(len(wanted[each]) == len(current[each]) == 1 and wanted[each] != current[each] for each in due)
         # Not by the key of the target: it may be another one, or have another character set.
-        if len(wanted) == 1 and not has_json and all(len(wanted[each]) == len(current[each]) == 1 for each in due):
+        if len(wanted) == 1 and not has_json and can_update:
             for each in due:
                 (row,) = wanted[each]
                 target.run_alone(replace(writer.overwrite(row, row), rows=[where[each].encode()]))

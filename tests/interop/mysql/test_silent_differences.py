@@ -556,25 +556,27 @@ def test_oracles_sysdate_needs_no_parentheses(mariadb, caplog):
 
 def test_generated_columns_are_computed_with_the_settings_of_the_source(mariadb, mysql, caplog):
     # MySQL lacks this locale.
-    mariadb.run("SET GLOBAL div_precision_increment = 12, lc_time_names = 'ka_GE'")
+    mariadb.run("SET GLOBAL div_precision_increment = 12, lc_time_names = 'ka_GE', default_regex_flags = 'DOTALL'")
     try:
         mariadb.run(
             "CREATE DATABASE thirds",
             "CREATE TABLE thirds.t (id INT PRIMARY KEY, third DOUBLE AS (id / 3) STORED,"
-            " path VARCHAR(20) AS (CONCAT('/', id)) STORED)",
+            " path VARCHAR(20) AS (CONCAT('/', id)) STORED, found INT AS (id RLIKE '.'))",
             "INSERT INTO thirds.t (id) VALUES (1)",
         )
         with Task(mariadb, mysql, "thirds", include=("thirds",)) as task:
             task.catch_up()
-            (finding,) = [each for each in check_task(task.settings) if "generated" in each.problem]
+            of_flags, finding = sorted(each for each in check_task(task.settings) if "generated" in each.problem)
             mariadb.run("CREATE TABLE thirds.later LIKE thirds.t", "INSERT INTO thirds.later (id) VALUES (1)")
             task.catch_up()
             mariadb.run("ALTER TABLE thirds.later ADD day VARCHAR(20) AS (DAYNAME('2020-01-01' + INTERVAL id DAY))")
             with pytest.raises(ReplicationError, match="Unknown locale"):
                 task.catch_up()
     finally:
-        mariadb.run("SET GLOBAL div_precision_increment = DEFAULT, lc_time_names = DEFAULT")
+        mariadb.run("SET GLOBAL div_precision_increment = DEFAULT, lc_time_names = DEFAULT, default_regex_flags = ''")
     assert mysql.run("SELECT * FROM thirds.t") == mariadb.run("SELECT * FROM thirds.t")
+    assert of_flags.problem.endswith("thirds.t.found")
+    assert of_flags.remedy.startswith("SET GLOBAL default_regex_flags = 'DOTALL' ")
     assert finding.problem.endswith("may get other values: thirds.t.third")
     assert finding.remedy.startswith("SET GLOBAL div_precision_increment = 12 ")
     assert caplog.text.count(finding.problem) == 1

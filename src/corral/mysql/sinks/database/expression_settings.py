@@ -20,30 +20,44 @@ if TYPE_CHECKING:
 
     Query = Callable[[str], Any]
 
+FOR_SESSIONS: Final = ("div_precision_increment", "default_week_format", "lc_time_names")
+"""Those that every server has."""
+_WITHOUT_SETTING: Final = {"block_encryption_mode": "aes-128-ecb", "default_regex_flags": ""}
+"""How a server behaves that lacks them."""
+_DIVISION: Final = "the digits of a division"
+"""No setting: MySQL 9.6 keeps fewer of them than 8.4 and MariaDB do."""
 _DEPENDENT_WORDS: Final = {
     "div_precision_increment": {"/"},
+    _DIVISION: {"/"},
     "default_week_format": {"WEEK"},
     "lc_time_names": {"DAYNAME", "MONTHNAME", "DATE_FORMAT", "FROM_UNIXTIME", "TO_CHAR"},
+    "block_encryption_mode": {"AES_ENCRYPT", "AES_DECRYPT"},
+    "default_regex_flags": {"REGEXP", "RLIKE", "REGEXP_LIKE", "REGEXP_INSTR", "REGEXP_REPLACE", "REGEXP_SUBSTR"},
 }
 
 
 def read_expression_settings(query: Query) -> dict[str, str]:
-    """The global values of a server."""
-    values = query(f"SELECT {', '.join(f'@@GLOBAL.{name}' for name in _DEPENDENT_WORDS)}")[0]
-    return {name: value.decode() for name, value in zip(_DEPENDENT_WORDS, values, strict=True)}
+    """The global values of a server, and how it divides in this session."""
+    names = ", ".join(f"'{name}'" for name in (*FOR_SESSIONS, *_WITHOUT_SETTING))
+    rows = query(f"SHOW GLOBAL VARIABLES WHERE variable_name IN ({names})")
+    third = query("SELECT CAST(1 / 3 AS DECIMAL(31, 30))")[0][0].decode()
+    return _WITHOUT_SETTING | {name.decode(): value.decode() for name, value in rows} | {_DIVISION: third}
 
 
 def assignment(name: str, value: str) -> str:
     """For ``SET``. People read it, too."""
     if value.isdigit():
         return f"{name} = {value}"
-    return f"{name} = '{value}'" if value.isidentifier() else f"{name} = {text_literal(value)}"
+    return f"{name} = '{value}'" if re.fullmatch(r"[\w,-]*", value) else f"{name} = {text_literal(value)}"
 
 
 def differing_settings(of_source: Mapping[str, str], target: Query) -> dict[str, str]:
     """Those of the source's values that the target does not have."""
     of_target = read_expression_settings(target)
-    return {name: value for name, value in of_source.items() if of_target[name] != value}
+    differing = {name: value for name, value in of_source.items() if of_target[name] != value}
+    if "div_precision_increment" in differing:
+        differing.pop(_DIVISION, None)
+    return differing
 
 
 def may_depend_on(name: str, text: str) -> bool:
@@ -71,8 +85,17 @@ def check_generated_columns(
             yield Finding(
                 False,
                 f"the servers differ in {name}, so these generated columns may get other values: {some(columns)}",
-                f"SET GLOBAL {assignment(name, value)} and FLUSH TABLES at the target, also in its my.cnf; then verify",
+                _remedy(name, value),
             )
+
+
+def _remedy(name: str, value: str) -> str:
+    if name == _DIVISION:
+        return "use the same version on both, or make these plain columns at the source; verify names the rows"
+    return (
+        f"SET GLOBAL {assignment(name, value)} at the target, or the target's value at the source, also in my.cnf;"
+        " then FLUSH TABLES there, and verify"
+    )
 
 
 def _unescaped(expression: str) -> str:

@@ -27,6 +27,7 @@ from corral.mysql.sinks.database.batches import BEGIN, COMMIT, run_alone, run_ba
 from corral.mysql.sinks.database.checkpoints import CheckpointStore, PendingChange
 from corral.mysql.sinks.database.conflicts import Conflicts
 from corral.mysql.sinks.database.expression_settings import (
+    FOR_SESSIONS,
     assignment,
     check_generated_columns,
     differing_settings,
@@ -122,7 +123,7 @@ class Target:
         """
         self._address = address
         of_source = read_expression_settings(source.query) if source else {}
-        self._for_expressions = dict(of_source)
+        self._for_expressions = {name: value for name, value in of_source.items() if name in FOR_SESSIONS}
         self._connection = self._connect()
         self._differing_settings = differing_settings(of_source, partial(query, self._connection))
         self._warnings: set[Finding] = set()

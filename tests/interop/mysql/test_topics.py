@@ -430,6 +430,7 @@ def test_a_uuid_is_text_with_the_schema_of_debeziums_connector_for_mariadb(sourc
 
 def test_the_key_of_a_uuid_does_not_depend_on_later_ddl(source: Database) -> None:
     kinds = {"dropped": "UUID", "renamed": "UUID", "to_bytes": "UUID", "to_text": "BINARY(16)", "same": "UUID"}
+    kinds |= {"qualified": "BINARY(16)", "conditional": "UUID"}
     with Broker(num_partitions=1) as broker:
         tables = [f"CREATE TABLE {name} (k {kind} PRIMARY KEY)" for name, kind in kinds.items()]
         task = uuid_task(source, broker, "ahead", *tables)
@@ -446,6 +447,8 @@ def test_the_key_of_a_uuid_does_not_depend_on_later_ddl(source: Database) -> Non
             "ALTER TABLE to_bytes MODIFY k BINARY(16)",
             "ALTER TABLE to_text MODIFY k UUID",
             "ALTER TABLE same MODIFY k UUID NOT NULL COMMENT 'a', ADD IF NOT EXISTS k BINARY(16)",
+            "ALTER TABLE qualified CHANGE ahead.qualified.k qualified.k mariadb_schema.UUID",
+            "ALTER TABLE conditional CHANGE IF EXISTS missing k BINARY(16)",
             *(f"DELETE FROM {name}" for name in kinds if name != "dropped"),
             "DROP TABLE renamed, to_text",
         )
@@ -455,11 +458,13 @@ def test_the_key_of_a_uuid_does_not_depend_on_later_ddl(source: Database) -> Non
             "to_bytes": [TEXT, BYTES, BYTES],
             "to_text": [BYTES, TEXT, TEXT],
             "same": [TEXT, TEXT, TEXT],
+            "qualified": [BYTES, TEXT, TEXT],
+            "conditional": [TEXT, TEXT, TEXT],
             "brief": [TEXT, BYTES],
             "alike": [TEXT, BYTES],
         }
         causes = {key: cause for key, cause in written(broker, "p.unlogged") if b"ALTER TABLE may" in cause}
-        assert causes.keys() == {"p.ahead.renamed", "p.ahead.to_bytes", "p.ahead.to_text"}
+        assert causes.keys() == {f"p.ahead.{name}" for name in kinds.keys() - {"dropped", "same"}}
 
 
 def test_a_uuid_that_began_as_bytes_stays_so(

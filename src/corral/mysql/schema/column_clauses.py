@@ -49,10 +49,12 @@ def column_changes(clause: Sequence[Token]) -> Iterator[ColumnChange]:
     while rest[0].word in ("COLUMN", "IF", "NOT", "EXISTS"):
         is_conditional |= rest.pop(0).word == "IF"
     if verb == "ADD":
-        for each in filter(_is_column, _split(rest[1:]) if rest[0].word == "(" else [rest]):
+        for each in _definitions(_split(rest[1:]) if rest[0].word == "(" else [rest]):
             yield ColumnChange(None, each[0].name, each, is_conditional)
-    elif verb in ("MODIFY", "CHANGE"):
-        definition = rest[verb == "CHANGE" :]
+        return
+    rest = unqualified(rest)
+    if verb in ("MODIFY", "CHANGE"):
+        definition = unqualified(rest[1:]) if verb == "CHANGE" else rest
         yield ColumnChange(rest[0].name, definition[0].name, definition, is_conditional)
     else:
         yield ColumnChange(rest[0].name, rest[2].name if verb == "RENAME" else None, (), is_conditional)
@@ -63,7 +65,18 @@ def created_columns(statement: Statement) -> list[list[Token]] | None:
     tokens = _after_name(statement)
     if "LIKE" in (token.word for token in tokens[:2]):
         return None
-    return list(filter(_is_column, _split(tokens[1:]))) if tokens and tokens[0].word == "(" else []
+    return _definitions(_split(tokens[1:])) if tokens and tokens[0].word == "(" else []
+
+
+def unqualified(tokens: Sequence[Token]) -> list[Token]:
+    """From the last part of the first name on. MariaDB and MySQL 5.7 take ``shop.orders.total`` for a column in DDL."""
+    while "." in (words := [token.word for token in tokens[:2]]):
+        tokens = tokens[words.index(".") + 1 :]
+    return list(tokens)
+
+
+def _definitions(parts: Sequence[Sequence[Token]]) -> list[list[Token]]:
+    return [unqualified(part) for part in parts if _is_column(part)]
 
 
 def _after_name(statement: Statement) -> list[Token]:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.mysql.binlog.tables import BINARY
 from corral.mysql.schema.changes import Action
-from corral.mysql.schema.column_clauses import alter_clauses, column_changes, created_columns
+from corral.mysql.schema.column_clauses import alter_clauses, column_changes, created_columns, unqualified
 from corral.mysql.schema.selection import TableName
 from corral.mysql.servers import text_literal
 
@@ -121,7 +121,8 @@ class UuidColumns:
         known = {column: is_uuid for column, is_uuid in before.items() if column not in gone}
         for change in changes:
             old, new = (change.old or "").lower(), (change.new or "").lower()
-            if not new or (change.is_conditional and not old and new in known):
+            # If another column keeps the new name, a conditional clause has done nothing.
+            if not new or (change.is_conditional and new in known):
                 continue
             if change.definition and (_looks_alike(change.definition) or new in before):
                 known[new] = _is_uuid(change.definition)
@@ -154,9 +155,9 @@ def _has_16_bytes(column: Column) -> bool:
 
 
 def _looks_alike(definition: Sequence[Token]) -> bool:
-    words = [token.name.lower() for token in definition[1:5]]
+    words = [token.name.lower() for token in unqualified(definition[1:])[:4]]
     return "".join(words[:1]) in _LOOK_ALIKE or "".join(words) == _BYTES
 
 
 def _is_uuid(definition: Sequence[Token]) -> bool:
-    return [token.name.lower() for token in definition[1:2]] == [_UUID]
+    return [token.name.lower() for token in unqualified(definition[1:])[:1]] == [_UUID]

@@ -379,7 +379,7 @@ def uuid_task(source: Database, broker: RunningBroker, database: str, *tables: s
 
 def run_after(task: Task, broker: RunningBroker, *statements: str) -> None:
     """Let a task find these statements in a backlog, and catch up."""
-    database = task.settings.name
+    (database,) = task.settings.selection.include
     task.source.run(f"USE {database}", *statements)
     with task:
         wait_until(lambda: task.error or (task.status and not task.status.tables_left), limit_s=LIMIT_S)
@@ -478,6 +478,10 @@ def test_a_uuid_that_began_as_bytes_stays_so(
             run_after(old, broker)
         run_after(old, broker, "DELETE FROM t", insert)
         assert key_values(broker, "p.older.t") == 4 * [BYTES]
+        successor = Task(source, source, "successor")
+        successor.settings = replace(old.settings, name="successor")
+        run_after(successor, broker)
+        assert key_values(broker, "p.older.t") == 5 * [BYTES]
 
         # At the first start, the source does not have the column under the name in the binlog.
         late = uuid_task(source, broker, "late", table)
@@ -487,6 +491,9 @@ def test_a_uuid_that_began_as_bytes_stays_so(
         assert key_values(broker, "p.late.t") == [BYTES, TEXT, TEXT]
         assert "records have late.t.k as bytes" in caplog.text
         assert [key for key, _ in written(broker, "p.unlogged")] == ["p.late.t"]
+        successor.settings = replace(late.settings, name="later", first_copy=True, start_at=None)
+        run_after(successor, broker, insert)
+        assert key_values(broker, "p.late.t")[-1] == TEXT
 
 
 def change(after: Any, before: Any = None, op: str = "c") -> dict[str, Any]:

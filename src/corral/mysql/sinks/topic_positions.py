@@ -32,7 +32,7 @@ _LIMIT_S: Final = 30.0
 _VERSION: Final = 2
 """Of what a task stores in the topic of the positions. It is in a record of its own, which older versions pass over.
 
-A task has version 2 if its records have the text of a UUID. Workers that would write the bytes then refuse it.
+A task has version 2 if its records have the text of a UUID. Workers that know only version 1 then refuse it.
 """
 
 
@@ -51,6 +51,9 @@ class TopicPositions:
         """As :meth:`read` has found them."""
         self.uuid_columns: dict[TableName, dict[str, bool]] = {}
         """Likewise."""
+        self._others: dict[str, bool] = {}
+        """The other tasks with this prefix, and whether their records have the text of a UUID."""
+        self._their_text_tables: set[TableName] = set()
 
     @property
     def partitioner(self) -> str | None:
@@ -60,7 +63,11 @@ class TopicPositions:
     @property
     def has_uuid_text(self) -> bool:
         """Whether the task has stored that its records have the text of a UUID."""
-        return bool(self._metadata.get("version", 1) >= 2)
+        return _has_uuid_text(self._metadata)
+
+    def may_have_uuid_bytes(self, name: TableName) -> bool:
+        """Whether another task with this prefix may have written the bytes of a table's UUIDs."""
+        return not all(self._others.values()) and name not in self._their_text_tables
 
     async def _find_end(self, client: KafkaClient) -> int:
         """The high watermark. Creates the topic if it is missing."""
@@ -76,6 +83,7 @@ class TopicPositions:
         end = run_blocking(KafkaClient(properties, CLIENT_ID), self._find_end)
         found = Checkpoint()
         self._kept, self._metadata, self.sent_types, self.uuid_columns = {}, {}, {}, {}
+        self._others, self._their_text_tables = {}, set()
         if end == 0:
             return found
         required = {
@@ -125,9 +133,21 @@ class TopicPositions:
             self.sent_types[TableName(*json.loads(key[len(self._metadata_key) :]))] = SentTypes(*json.loads(value))
         elif key.startswith(self._uuids_key):
             self.uuid_columns[TableName(*json.loads(key[len(self._uuids_key) :]))] = json.loads(value or b"{}")
-        else:
+        elif key.startswith(b"["):
             self._read_kept(key, value)
+        elif value:
+            self._read_other_task(key.decode(errors="replace"), value)
         return found
+
+    def _read_other_task(self, key: str, value: bytes) -> None:
+        if not key.startswith("{"):
+            self._others.setdefault(key, False)
+            return
+        owner, end = json.JSONDecoder().raw_decode(key)
+        if "uuids" in owner:
+            self._their_text_tables.add(TableName(*json.loads(key[end:])))
+        elif "task" in owner and end == len(key):
+            self._others[owner["task"]] = _has_uuid_text(json.loads(value))
 
     def store(self, reached: Checkpoint, partitioner: str, *, has_uuid_text: bool) -> None:
         """Write a checkpoint."""
@@ -162,8 +182,6 @@ class TopicPositions:
     # Rows of prepared transactions
 
     def _read_kept(self, key: bytes, value: bytes | None) -> None:
-        if not key.startswith(b"["):
-            return
         task, transaction, number = json.loads(key)
         if task != self._name:
             return
@@ -194,6 +212,10 @@ class TopicPositions:
 
     def _kept_key(self, transaction: str, number: int) -> bytes:
         return json.dumps([self._name, transaction, number]).encode()
+
+
+def _has_uuid_text(metadata: dict[str, Any]) -> bool:
+    return bool(metadata.get("version", 1) >= 2)
 
 
 def _checkpoint(data: bytes) -> Checkpoint:

@@ -123,7 +123,15 @@ class TopicSink(RecordSink):
         if self.checkpoint.position is not None:
             return self._positions.has_uuid_text
         has_lost_bytes = self._notes is not None and self._notes.read() == self._note(has_uuid_text=False)
-        return self._source.server.is_mariadb and not has_lost_bytes
+        if has_lost_bytes or not self._source.server.is_mariadb:
+            return False
+        return not any(map(self._has_uuid_bytes, self._source.tables(self._selection)))
+
+    def _has_uuid_bytes(self, name: TableName) -> bool:
+        """Whether a table's topic has them from another task, which this one may replace under a new name."""
+        schema = self._source.cached_schema(name) if self._positions.may_have_uuid_bytes(name) else None
+        has_uuid = schema is not None and any(column.data_type == "uuid" for column in schema.columns)
+        return has_uuid and self.has_records(self._selection.target(name))
 
     def start(self, position: Position, *, is_new: bool) -> None:
         if has_uuid_text := self._has_uuid_text():

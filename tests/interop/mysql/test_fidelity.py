@@ -165,16 +165,19 @@ def test_a_repair_refuses_a_mistake_in_hide(shop: Shop) -> None:
 
 def test_values_from_before_an_upgrade_are_named(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:
     shop.run(
-        "CREATE TABLE t (id INT PRIMARY KEY, mail TEXT, a INT NOT NULL, b DATE NOT NULL, c JSON, d ENUM('x') NOT NULL)",
-        "INSERT INTO t VALUES (1, 'secret', 1, '2020-01-01', '1', 'x')",
+        "CREATE TABLE t (id INT PRIMARY KEY, mail TEXT, a INT NOT NULL, b DATE NOT NULL, c JSON, d ENUM('x') NOT NULL,"
+        " e BINARY(4) NOT NULL, f UUID NOT NULL, g INET4 NOT NULL, h INET6 NOT NULL)",
+        "CREATE TABLE u (id INT PRIMARY KEY, place POINT NOT NULL)",
+        "INSERT INTO u VALUES (1, POINT(1, 2))",
+        "INSERT INTO t VALUES (1, 'secret', 1, '2020-01-01', '1', 'x', 'x', UUID(), '192.0.2.1', '::1')",
     )
     with shop.task(hidden=(f"{shop.name}.t.?",)) as task:
         task.catch_up()
     shop.at_target(f"DELETE FROM corral_replicator.selections WHERE task = '{task.settings.name}'")
-    shop.run("INSERT INTO t SELECT 2, mail, a, b, c, d FROM t")
-    with shop.task(hidden=(f"{shop.name}.t.?", f"{shop.name}.t.mail")) as task:
+    shop.run("INSERT INTO t SELECT 2, mail, a, b, c, d, e, f, g, h FROM t")
+    with shop.task(hidden=(f"{shop.name}.t.?", f"{shop.name}.t.mail", f"{shop.name}.u.place")) as task:
         task.catch_up()
-    assert re.findall(r"\.t\.(\w+) is hidden, but the target has values", caplog.text) == ["mail"]
+    assert re.findall(r"\.(\w+) is hidden, but the target has values", caplog.text) == ["mail", "place"]
 
 
 def test_a_log_without_the_changes_is_refused(shop: Shop, tmp_path: Any) -> None:

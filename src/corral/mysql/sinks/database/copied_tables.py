@@ -160,7 +160,11 @@ class CopiedTables:
                 empty = hidden_value(column).decode()
                 # With text, a column of JSON would be compared as a JSON string.
                 value = "CAST(v AS CHAR)" if column.kind is Kind.JSON else "v"
-                if self._target.query(f"SELECT 1 FROM ({first_rows}) t WHERE NOT {value} <=> {empty} LIMIT 1"):
+                # These types have no empty value.
+                has_value = (
+                    "v IS NOT NULL" if column.kind in (Kind.GEOMETRY, Kind.VECTOR) else f"NOT {value} <=> {empty}"
+                )
+                if self._target.query(f"SELECT 1 FROM ({first_rows}) t WHERE {has_value} LIMIT 1"):
                     log.warning(
                         "%s.%s is hidden, but the target has values in it: unless they are its own, take a new snapshot"
                         " of the table (corral replicator task snapshot)",

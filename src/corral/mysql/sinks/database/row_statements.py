@@ -366,6 +366,9 @@ def hidden_value(column: TableColumn) -> bytes:
         return b"NULL"
     if column.kind in (Kind.DATE, Kind.DATETIME, Kind.TIMESTAMP):
         return b"'0000-00-00'"
+    if column.binary_size or column.data_type == "binary":
+        # The empty string is no UUID or address, and differs from the zeros with which BINARY pads it.
+        return b"X'%s'" % (b"00" * (column.binary_size or int(column.full_type.partition("(")[2].partition(")")[0])))
     return {Kind.STRING: b"''", Kind.JSON: b"'null'", Kind.ENUM: b"1"}.get(column.kind, b"0")
 
 

@@ -86,8 +86,13 @@ def test_the_manual_and_restarts_of_everything(tmp_path: Path) -> None:
             process.send_signal(signal.SIGTERM)
             assert process.wait(STOP_LIMIT_S) == 0
         mistaken = re.sub(r"(?m)^include", 'hide = ["shop.t.mial"]\ninclude', documented_file(source, target))
-        (tmp_path / "tasks.toml").write_text(mistaken)
+        (tmp_path / "tasks.toml").write_text(mistaken.replace(PASSWORD, "********"))
         with replicator(tmp_path) as process:
             assert process.wait(LIMIT_S) == 1
         assert "keeps its settings: hide: shop.t.mial matches no column" in log.read_text()
+        (tmp_path / "corral-data" / "replicator" / "key").unlink()
+        (tmp_path / "tasks.toml").write_text(mistaken)
+        with replicator(tmp_path) as process:
+            assert process.wait(LIMIT_S) == 1
+        assert "its workers need this key file" in log.read_text()
         assert PASSWORD not in log.read_text()

@@ -10,6 +10,7 @@ import pymysql
 
 from corral.mysql.checks.names import check_added_hide
 from corral.mysql.settings import read_task
+from corral.mysql.tasks.secrets import keep_secrets
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -24,8 +25,15 @@ async def change_task(registry: Registry, name: str, settings: dict[str, Any]) -
     """
     earlier = (await registry.get(name)).settings.get("hide", [])
     try:
+        # The file may have asterisks for a stored password.
+        readable = keep_secrets(settings, await registry.readable_settings(name))
+    except ConfigError as error:
+        # This is no refusal, because a lost key can only be replaced in this way.
+        click.echo(f"Warning: {name}: {error}: with the new settings, its workers need this key file", err=True)
+        readable = settings
+    try:
         findings = await asyncio.to_thread(
-            check_added_hide, read_task(name, settings), [earlier] if isinstance(earlier, str) else earlier
+            check_added_hide, read_task(name, readable), [earlier] if isinstance(earlier, str) else earlier
         )
     except pymysql.MySQLError as error:
         # Only the workers have to reach the databases.

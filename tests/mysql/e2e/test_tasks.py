@@ -10,8 +10,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 
 from corral import client
+from corral.cli.replicator import tasks
 from corral.mysql.errors import UnreachableError
 from corral.mysql.tasks import core, runner
 from corral.mysql.tasks.registry import Registry, UnknownTaskError
@@ -151,6 +153,9 @@ def test_a_task_that_cannot_succeed_waits_for_a_person(server: Server, tmp_path:
         await scene.until("shop", lambda task: task.report.worker == "two")
         assert (await scene.registry.get("shop")).state is State.FAILED
         assert len(scene.copying.runs) == 1
+        arguments = ["snapshot", "shop", "d.t", "--yes", "--zookeeper", server.address]
+        result = await asyncio.to_thread(CliRunner().invoke, tasks.task, arguments)
+        assert (result.exit_code, result.output) == (1, "shop: failed: the log was purged\n")
         scene.copying.fault = None
         await scene.registry.start("shop")
         await scene.until("shop", lambda task: task.state is State.RUNNING)
@@ -214,6 +219,17 @@ def test_workers_of_a_group_share_its_tasks(server: Server, tmp_path: Path) -> N
         }
         # Its group has no workers.
         assert (await scene.registry.get("other")).state is State.NO_WORKER
+
+    play(server, tmp_path / "key", scenario)
+
+
+def test_a_worker_with_another_key_says_so(server: Server, tmp_path: Path) -> None:
+    async def scenario(scene: Scene) -> None:
+        await scene.registry.create("shop", SETTINGS)
+        scene.vault = Vault.open(tmp_path / "other")
+        await scene.start("one")
+        await scene.until("shop", lambda task: "another key" in task.report.reason)
+        assert scene.copying.runs == []
 
     play(server, tmp_path / "key", scenario)
 

@@ -166,7 +166,7 @@ def create(file: Path, group: str | None, zookeeper: Service, key_file: Path) ->
 
 
 def _ask(name: str, zookeeper: Service, ask: Callable[[Registry], Awaitable[object]], *wanted: State) -> None:
-    """Ask for something, and wait a while until the worker has done it."""
+    """Ask for something, and wait a while until the worker has done it. Exits with 1 if the task then fails."""
 
     async def work(registry: Registry) -> Task:
         await ask(registry)
@@ -185,6 +185,8 @@ def _ask(name: str, zookeeper: Service, ask: Callable[[Registry], Awaitable[obje
     click.echo(f"{name}: {found.state.value}{reason}")
     if found.control.wanted is Wanted.RUNNING and not found.workers:
         click.echo("No process runs it: start one with `corral replicator core`.", err=True)
+    if found.state is State.FAILED and State.FAILED in wanted:
+        sys.exit(1)
 
 
 _WORKING = (State.STARTING, State.COPYING, State.RUNNING, State.FAILED, State.RETRYING)

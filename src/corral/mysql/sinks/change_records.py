@@ -91,7 +91,9 @@ class RecordEncoder:
         """
         if not table.is_named:
             raise ReplicationError(
-                "topics need the names of columns in the log: set binlog_row_metadata=FULL at the source"
+                f"records need the names of columns, and this change of {table.schema}.{table.name} was logged without"
+                " them: set binlog_row_metadata=FULL at the source, rewind the task to a position after that, and take"
+                " new snapshots of the tables that have changed in between"
             )
         if any(labels[index] is None for index in table.primary_key or ()):
             raise ReplicationError(f"a column of the primary key of {table.schema}.{table.name} cannot be hidden")

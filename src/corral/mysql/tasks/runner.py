@@ -192,7 +192,7 @@ class _Work:
 
     async def _run_once(self) -> Exception | None:
         """Run until people want something else (None), or something fails."""
-        settings = self._vault.decrypt(read_znode(self._execution.definition))
+        definition = read_znode(self._execution.definition)
         loop = asyncio.get_running_loop()
         # A skip counts for one attempt only: a second one could leave out another transaction.
         skips = self._control.position == SKIP and self._control.number > self._last.request
@@ -205,7 +205,7 @@ class _Work:
         try:
             run: Run = self._make_run(
                 self._execution.name,
-                settings,
+                self._vault.decrypt(definition),
                 position,
                 lambda status: loop.call_soon_threadsafe(self._take, status),
                 _Notes(self._last.notes, self._store_notes, loop),

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 _HELD_BACK: Final = f"{CLIENT_ID}-promotion"
 """The only client that may write while the ends are compared. So no copier writes meanwhile."""
 _KNOWN_S: Final = 1.0
-"""All brokers know a changed setting after this time."""
+"""All brokers know a changed setting after this time, and the lease of each copier has ended."""
 
 
 def promote_topics(

@@ -32,6 +32,7 @@ from corral.move.errors import MoveError, PartitionError
 from corral.move.following import Following
 from corral.move.group_offsets import Group, commit
 from corral.move.inventory import PROGRESS_TOPIC, add_partitions, change_settings, read_ends, read_topics
+from corral.move.promotion import promote_topics
 from corral.move.topic_settings import COPIED_BY, TargetDefaults
 from corral.move.verify import consuming
 from corral.move.worker import Worker
@@ -821,6 +822,36 @@ def test_kept_copies_without_a_checkpoint_are_not_copied_again(brokers, monkeypa
     move(brokers, "unnoted", "promote")
     for ends in ((target, source), brokers):
         assert "0 records copied" in move(ends, "unnoted", "run", "--once")
+
+
+@pytest.mark.parametrize("before", ["batch", "checkpoint"])
+def test_a_run_that_stalls_during_a_promotion_causes_no_duplicates(brokers, monkeypatch, before):
+    source, target = brokers
+    name = f"overtaken-{before}"
+    source.create_topic(name)
+    write(source, name, range(3))
+    write_one = same_offsets.SameOffsetsCopier._write_one
+
+    def overtake():
+        write(source, name, range(3, 6))
+        asyncio.run(Worker(*map(endpoint, brokers), name, [name], once=True, keeps_offsets=True).run())
+        promote_topics(*map(endpoint, brokers), name, [name], force=False)
+        wait_until(lambda: not settings_of(target, name).get(COPIED_BY))
+        write(target, name, range(6, 8))
+
+    async def stall(*arguments):
+        monkeypatch.undo()
+        if before == "checkpoint":
+            await write_one(*arguments)
+        await asyncio.to_thread(overtake)
+        if before == "batch":
+            await write_one(*arguments)
+
+    monkeypatch.setattr(same_offsets.SameOffsetsCopier, "_write_one", stall)
+    assert "the topic is promoted" in move(brokers, name, "run", "--once", "--keep-offsets", status=1)
+    move(brokers[::-1], name, "run", "--once")
+    for broker in brokers:
+        assert [int(record.value) for record in broker.records(name)] == list(range(8))
 
 
 def test_a_group_keeps_its_offset_in_a_promoted_topic_with_more_partitions(brokers):

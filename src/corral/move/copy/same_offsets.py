@@ -11,9 +11,12 @@ at the target. Otherwise its own producers would get them, and a group that has 
 from __future__ import annotations
 
 import asyncio
+import time
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.admin.configs import describe_topic_configs
 from corral.kafka.client.errors import BrokerError, UnavailableError
+from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import LATEST, TopicPartition
 from corral.kafka.records.batch import MAGIC, NO_PRODUCER, NO_TIMESTAMP, BatchHeader, pack_batch
 from corral.move.checkpoints.ranges import CopiedRange
@@ -26,13 +29,16 @@ from corral.move.copy.writing import REFUSED
 from corral.move.errors import PartitionError
 from corral.move.inventory import PROGRESS_TOPIC
 from corral.move.state import Spans
+from corral.move.topic_settings import COPIED_BY
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
 
     from corral.move.copy.reading import Chunk
 
 _AGAIN_S: Final = 0.5
+_LEASE_S: Final = 0.5
+"""No promotion ends this soon after an accepted copy, because it first holds copiers back for a second."""
 
 
 class SameOffsetsCopier(Copier):
@@ -62,12 +68,17 @@ class SameOffsetsCopier(Copier):
 
     async def _write_in_order(self, client: MoveClient, chunks: list[Chunk]) -> None:
         await self._record_losses(chunks)
+        # This clock goes on while the machine is suspended.
+        began_s = time.time()
         writing = [asyncio.create_task(self._write_one(client, chunk)) for chunk in chunks]
         try:
             await asyncio.gather(*writing)
         finally:
             for task in writing:
                 task.cancel()
+        if time.time() - began_s > _LEASE_S:
+            # A late checkpoint would replace that of the promotion, and a move back would return the later copies.
+            await _check_unpromoted(client, [chunk.partition for chunk in chunks])
         copied = {chunk.partition: range(self.starts[chunk.partition], chunk.position) for chunk in chunks}
         await write_checkpoints(client, self._context.name, copied)
         for chunk in chunks:
@@ -78,14 +89,30 @@ class SameOffsetsCopier(Copier):
 
     async def _write_one(self, client: MoveClient, chunk: Chunk) -> None:
         for batch in chunk.batches:
-            stored = await _produce(client, chunk.partition, batch.data)
             wanted = batch.sources[0][0]
+            if wanted == 0:
+                # A promoted topic refuses batches with offsets, but takes this one for a producer's, and appends it.
+                await _check_unpromoted(client, [chunk.partition])
+            stored = await _produce(client, chunk.partition, batch.data)
             if stored > wanted:
                 raise UnavailableError(f"{chunk.partition} gives records other offsets: it is not a copy yet")
             self._counts.records[chunk.partition.topic] += batch.record_count
             self._counts.bytes[chunk.partition.topic] += len(batch.data)
         if not chunk.batches or BatchHeader.at(chunk.batches[-1].data).last_offset + 1 < chunk.position:
             await extend_to(client, chunk.partition, chunk.position)
+
+
+async def _check_unpromoted(client: MoveClient, partitions: Sequence[TopicPartition]) -> None:
+    """Raise PartitionError if the promotion of one of their topics has begun. Raises ClientError."""
+    described, errors = (await describe_topic_configs(client, {topic for topic, _ in partitions})).split()
+    for topic, error in errors.items():
+        # A broker may not know a new topic yet.
+        is_new = error.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        raise UnavailableError(f"{topic} at {client.address}: {error}") if is_new else error
+    for partition in partitions:
+        copier = described[partition.topic].get(COPIED_BY)
+        if copier is None or copier.value != client.client_id:
+            raise PartitionError(partition, f"{client.address} takes no copies with offsets: the topic is promoted")
 
 
 async def write_checkpoints(client: MoveClient, move: str, copied: Mapping[TopicPartition, range]) -> None:

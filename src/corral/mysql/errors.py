@@ -34,6 +34,10 @@ class PurgedError(ReplicationError):
     """The source has deleted a part of its log that was not copied yet."""
 
 
+class DivergedError(ReplicationError):
+    """No log leads from what was copied to the rows that the source has."""
+
+
 class NewerFormatError(ReplicationError, ConfigError):
     """A later version of Corral has stored something that this one must neither read nor change."""
 

@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
+import re
+import signal
 import time
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import pytest
 
-from corral.mysql.errors import PurgedError, ReplicationError
+from corral.mysql.checks.task import check_task
+from corral.mysql.errors import DivergedError, PurgedError, ReplicationError, UnreachableError
+from corral.mysql.source.database import Source
 from corral.mysql.source.start_position import read_position
 from tests.support.interop.databases import PASSWORD, Database
 from tests.support.interop.peers import LOOPBACK
 from tests.support.interop.replicated import LIMIT_S, Task, address, difference
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from pathlib import Path
 
 
@@ -59,7 +65,7 @@ def test_the_source_is_replaced_by_its_replica(kind: str, tmp_path: Path) -> Non
         old.start()
         task.source = old
         task.settings = replace(task.settings, source=address(old))
-        with task, pytest.raises(ReplicationError, match=r"lacks transactions|not in the master's binlog"):
+        with task, pytest.raises(DivergedError, match="lacks transactions"):
             task.fail()
 
         new.run("INSERT INTO shop.t VALUES (4, 4)", "FLUSH BINARY LOGS", "INSERT INTO shop.t VALUES (5, 5)")
@@ -84,3 +90,127 @@ def test_the_source_is_replaced_by_its_replica(kind: str, tmp_path: Path) -> Non
             new.run("INSERT INTO shop.t VALUES (6, 6)")
             task.catch_up()
         assert difference(new, target, "shop.t") == []
+
+
+@pytest.fixture(scope="module")
+def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Database, Database]]:
+    """A MariaDB source, which can pose as another server, and a target."""
+    directory = tmp_path_factory.mktemp("failover")
+    with Database("mariadb", directory / "s", 7) as source, Database("mariadb", directory / "t", 8) as target:
+        # A log that is younger than a second cannot be told from one that was reset.
+        source.run("SET timestamp = UNIX_TIMESTAMP() - 1", "CREATE DATABASE older")
+        yield source, target
+
+
+def copied(pair: tuple[Database, Database], name: str) -> Task:
+    """A task that has copied a row."""
+    task = Task(*pair, name, include=(name,))
+    task.source.run(f"CREATE DATABASE {name}", f"CREATE TABLE {name}.t (id INT PRIMARY KEY)")
+    task.source.run(f"INSERT INTO {name}.t VALUES (1)")
+    with task:
+        task.catch_up()
+    return task
+
+
+def change_checkpoint(task: Task, path: str, value: str) -> None:
+    change = f"position = JSON_SET(position, '$.{path}', {value})"
+    task.target.run(f"UPDATE corral_replicator.tasks SET {change} WHERE name = '{task.settings.name}'")
+
+
+def add_to_checkpoint(task: Task, gtid: str) -> None:
+    change_checkpoint(task, "gtids", f"CONCAT(JSON_VALUE(position, '$.gtids'), ',{gtid}')")
+
+
+def assert_continues(task: Task) -> None:
+    table = f"{task.settings.name}.t"
+    with task:
+        task.source.run(f"INSERT INTO {table} SELECT MAX(id) + 1 FROM {table}")
+        task.catch_up()
+    assert difference(task.source, task.target, table) == []
+
+
+def assert_stops_until_rewound(task: Task, reason: str) -> None:
+    with task, pytest.raises(DivergedError, match=reason) as raised:
+        task.fail()
+    (position,) = re.findall(r"rewind` to (\S+)", str(raised.value))
+    assert_continues(task.starting_at(read_position(position)))
+
+
+@pytest.mark.parametrize(
+    ("name", "is_failover", "applied", "reason"),
+    [
+        ("lost", True, "", "lacks transactions that were copied already: 5-6-2"),
+        ("behind", True, "5-6-1", "lacks transactions that were copied already: 5-6-2"),
+        ("ahead", True, "5-6-3", "has applied transactions up to 5-6-3"),
+        ("further", True, "5-6-2,6-6-1", "has applied transactions up to 6-6-1"),
+        ("level", True, "5-6-2", None),
+        ("deleted", False, "", None),
+    ],
+)
+def test_a_domain_that_the_log_lacks(
+    pair: tuple[Database, Database], name: str, is_failover: bool, applied: str, reason: str | None
+) -> None:
+    task = copied(pair, name)
+    add_to_checkpoint(task, "5-6-2")
+    if is_failover:
+        change_checkpoint(task, "server", "'6'")
+    own = task.source.run("SELECT @@gtid_binlog_pos")[0][0]
+    task.source.run(f"SET GLOBAL gtid_slave_pos = '{','.join(filter(None, (own, applied)))}'")
+    if reason is None:
+        assert_continues(task)
+    else:
+        assert_stops_until_rewound(task, reason)
+
+
+def test_galera(pair: tuple[Database, Database], monkeypatch: pytest.MonkeyPatch) -> None:
+    variables = {"wsrep_on": "ON", "wsrep_gtid_mode": "OFF", "wsrep_gtid_domain_id": "0", "wsrep_node_name": "a"}
+    ready = [b"ON"]
+    variable, query = Source.variable, Source.query
+    monkeypatch.setattr(Source, "variable", lambda self, name: variables.get(name) or variable(self, name))
+    monkeypatch.setattr(
+        Source, "query", lambda self, sql: [(b"", *ready)] if "_ready" in str(sql) else query(self, sql)
+    )
+    monkeypatch.setattr("corral.mysql.pipeline.run._CHECK_S", 0)
+    pair[0].run("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")
+    task = copied(pair, "galera")
+    assert [(each.is_error, "wsrep_gtid_mode" in each.problem) for each in check_task(task.settings)] == [(False, True)]
+
+    # The same log under another name.
+    variables["wsrep_node_name"] = "b"
+    assert_continues(task)
+    # Another log with the same server_id.
+    variables["wsrep_node_name"] = "c"
+    change_checkpoint(task, "offset", "4")
+    assert_stops_until_rewound(task, "another Galera node")
+    change_checkpoint(task, "server", "'6'")
+    assert_stops_until_rewound(task, "another Galera node")
+
+    variables["wsrep_gtid_mode"] = "ON"
+    add_to_checkpoint(task, "9-6-2")
+    change_checkpoint(task, "server", "'6'")
+    assert_continues(task)
+
+    with task:
+        wait_until(lambda: task.status, limit_s=LIMIT_S)
+        ready[0] = b"OFF"
+        with pytest.raises(UnreachableError, match="wsrep_ready=OFF"):
+            task.fail()
+
+
+@pytest.mark.parametrize(("name", "option"), [("ignored", "--binlog-ignore-db=ignored"), ("off", "--skip-log-bin")])
+def test_a_corrected_setting_does_not_bring_changes_back(
+    pair: tuple[Database, Database], name: str, option: str
+) -> None:
+    def restart(*options: str) -> None:
+        task.source.kill(signal.SIGTERM)
+        task.source._options = list(options)
+        task.source.start()
+
+    task = copied(pair, name)
+    restart(option)
+    try:
+        with task, pytest.raises(ReplicationError, match="stay missing in this server's log"):
+            task.fail()
+    finally:
+        restart()
+    assert_stops_until_rewound(task, "has kept changes out of its log")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import threading
 import time
 from contextlib import contextmanager
@@ -14,10 +15,11 @@ import pytest
 
 from corral.mysql.binlog.positions import Position
 from corral.mysql.checks.task import check_task
-from corral.mysql.errors import ConflictError, UnreachableError
+from corral.mysql.errors import ConflictError, DivergedError, UnreachableError
 from corral.mysql.schema.selection import Selection
 from corral.mysql.settings import TaskSettings, Webhook
 from corral.mysql.sinks.webhook_sink import WebhookSink
+from corral.mysql.source.start_position import read_position
 from tests.support.interop.databases import Database
 from tests.support.interop.peers import LOOPBACK
 from tests.support.interop.replicated import LIMIT_S, Memory, Task
@@ -334,6 +336,32 @@ def test_a_refusal_does_not_prove_that_no_earlier_attempt_was_taken(
             catch_up(task, receiver)
         assert [table for table, _ in receiver.notices] == ["again.t"] * is_told
         assert is_told or list(receiver.rows["again.t"].values()) == [{"id": 1}]
+
+
+@pytest.mark.parametrize(("is_answered", "truncates"), [(True, True), (False, True), (True, False)])
+def test_a_rewind_tells_of_rows_that_the_source_never_had(source: Database, is_answered: bool, truncates: bool) -> None:
+    with receiving() as receiver:
+        tables = (f"CREATE TABLE {name} (id INT PRIMARY KEY) SELECT 1 AS id" for name in ("t", "gone"))
+        task = make_task(source, receiver, *tables)
+        task.settings = replace(task.settings, truncates=truncates)
+        with task:
+            catch_up(task, receiver)
+        # As if another server had had these rows, and a transaction more.
+        source.run("SET sql_log_bin = 0", "UPDATE again.t SET id = 2", "DROP TABLE again.gone")
+        lost, stored = "00000000-0000-0000-0000-000000000001:1", json.loads(task.notes.stored)
+        position = Position.from_json(stored["position"])
+        ahead = {"position": replace(position, gtids=f"{lost},{position.gtids}").to_json(), "ends_with": None}
+        task.notes.stored = json.dumps(stored | (ahead if is_answered else {"ends_with": lost}))
+        with task, pytest.raises(DivergedError, match=lost) as raised:
+            task.fail()
+        (end,) = re.findall(r"rewind` to (\S+)", str(raised.value))
+        with task.starting_at(read_position(end)):
+            until(lambda: 2 in receiver.rows["again.t"], task)
+            catch_up(task, receiver)
+        if truncates:
+            assert (set(receiver.rows["again.t"]), receiver.rows["again.gone"]) == ({2}, {})
+        else:
+            assert {table for table, _ in receiver.notices} == {"again.t", "again.gone", "again.z"}
 
 
 def test_a_skip_holds_if_the_repeated_request_fails_again(source: Database) -> None:

@@ -17,7 +17,7 @@ from corral.mysql.binlog.events import (
 )
 from corral.mysql.binlog.gtids import parse_position
 from corral.mysql.binlog.positions import Position
-from corral.mysql.errors import ReplicationError
+from corral.mysql.errors import DivergedError, ReplicationError
 
 if TYPE_CHECKING:
     from corral.mysql.binlog.events import Batch, Event
@@ -29,9 +29,9 @@ _MOVES: Final = (Rotation, Heartbeat)
 _COMMITS: Final = (Commit, XaPrepare)
 
 
-def log_was_reset(file: str) -> ReplicationError:
+def log_was_reset(file: str) -> DivergedError:
     """The error for a source whose log is not the one that had this file."""
-    return ReplicationError(
+    return DivergedError(
         f"the source has another log than the one whose {file} was read, as after RESET MASTER: `task rewind` to the"
         " beginning of the new log (FILE:4), and run 'corral replicator verify --repair' or take new snapshots"
     )
@@ -46,7 +46,7 @@ class Tracker:
         self._gtids = parse_position(start.gtids, is_mariadb=server.is_mariadb) if start.has_gtids else None
         self._file, self._offset = start.file, start.offset
         self._file_created = start.file_created if start.server == server.identity else 0
-        self._latest_s, self._resets = start.latest_s, start.resets
+        self._latest_s, self._resets, self._node = start.latest_s, start.resets, start.node
         self._stands_alone = False
         self.transaction = Transaction("", start.file)
         """The one that has begun last."""
@@ -58,7 +58,15 @@ class Tracker:
         """The end of the last event that was followed. Valid between transactions."""
         gtids = f"{self._file}:{self._offset}" if self._gtids is None else str(self._gtids)
         return Position(
-            self._file, self._offset, gtids, self._server, "", self._file_created, self._latest_s, self._resets
+            self._file,
+            self._offset,
+            gtids,
+            self._server,
+            "",
+            self._file_created,
+            self._latest_s,
+            self._resets,
+            self._node,
         )
 
     def follow(self, event: Event) -> bool:

@@ -13,7 +13,7 @@ from corral.mysql.findings import Finding, some
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from corral.mysql.schema.selection import TableName
+    from corral.mysql.schema.selection import Selection, TableName
     from corral.mysql.settings import TaskSettings
     from corral.mysql.source.database import Source
 
@@ -46,14 +46,35 @@ def check_binlog(settings: TaskSettings, source: Source) -> Iterator[Finding]:
     if not source.has_gtids:
         effect = "a two-way task needs them" if settings.two_way else "the task cannot follow a failover"
         yield Finding(settings.two_way, f"the source has no GTIDs, and {effect}", _GTID_STEPS)
+    if source.has_node_gtids:
+        yield Finding(
+            False,
+            "the source is a Galera node with wsrep_gtid_mode=OFF, so the task cannot follow a failover to another one",
+            "set wsrep_gtid_mode=ON on all nodes, and one wsrep_gtid_domain_id that is no node's gtid_domain_id",
+        )
     yield from check_replica(source)
-    yield from _check_filters(settings, source)
+    yield from _check_filters(settings.selection, source)
+
+
+def omits_changes(selection: Selection, source: Source) -> bool:
+    """Whether a setting keeps changes out of the log, which will not show that once the setting is corrected."""
+    if source.variable("log_bin") == "OFF" or any(each.is_error for each in _check_filters(selection, source)):
+        return True
+    # MySQL counts a replica's unlogged transactions as purged.
+    return (source.server.is_mariadb or not source.has_gtids) and any(_check_updates(source))
 
 
 def check_replica(source: Source) -> Iterator[Finding]:
-    """Whether the source receives changes from another server without logging them."""
+    """Whether the source logs the changes of the servers that it follows."""
+    if source.is_galera and source.query("SHOW GLOBAL STATUS LIKE 'wsrep_ready'")[0][1] != b"ON":
+        problem = "the source is a Galera node that gets no changes from its cluster (wsrep_ready=OFF)"
+        yield Finding(True, problem, "let it join the primary component again", may_pass=True)
+    yield from _check_updates(source)
+
+
+def _check_updates(source: Source) -> Iterator[Finding]:
     name = "log_slave_updates" if source.variable("log_replica_updates") is None else "log_replica_updates"
-    if source.variable(name) == "OFF" and (source.variable("wsrep_on") == "ON" or _is_replica(source)):
+    if source.variable(name) == "OFF" and (source.is_galera or _is_replica(source)):
         yield Finding(
             True,
             f"the source is a replica with {name}=OFF, so its log lacks the changes of its primary",
@@ -87,7 +108,7 @@ def _is_replica(source: Source) -> bool:
     return any(value not in (b"OFF", b"0") for _, value in rows)
 
 
-def _check_filters(settings: TaskSettings, source: Source) -> Iterator[Finding]:
+def _check_filters(selection: Selection, source: Source) -> Iterator[Finding]:
     status = None
     # Another check names a missing privilege.
     with suppress(pymysql.OperationalError):
@@ -96,7 +117,7 @@ def _check_filters(settings: TaskSettings, source: Source) -> Iterator[Finding]:
         return
     logged, ignored = ({*filter(None, (text or b"").decode().split(","))} for text in status[0][2:4])
     name = "binlog_do_db" if logged else "binlog_ignore_db"
-    databases = source.databases(settings.selection)
+    databases = source.databases(selection)
     missing = [each for each in databases if (each not in logged if logged else each in ignored)]
     remedy = f"remove {name} from its my.cnf, and restart it"
     if missing:

@@ -9,16 +9,19 @@ from dataclasses import replace
 from functools import cache
 from typing import TYPE_CHECKING
 
+import pymysql
+
 from corral.mysql.binlog.events import Change, Format, Heartbeat, Query, Rows, TransactionStart
 from corral.mysql.binlog.tracker import Tracker
 from corral.mysql.checks.binlog import check_time_format
-from corral.mysql.errors import ReplicationError
+from corral.mysql.errors import DivergedError, HopelessError, ReplicationError
 from corral.mysql.findings import raise_for_errors
 from corral.mysql.pipeline.status import Reporter, Status
 from corral.mysql.schema.selection import TableName
 from corral.mysql.sinks.base import Checkpoint
+from corral.mysql.source.divergence import check_domains, has_logged
 from corral.mysql.source.history import without_history
-from corral.mysql.source.log_identity import identify_log
+from corral.mysql.source.log_identity import NOT_IN_LOG, identify_log, is_same_server
 from corral.mysql.source.logged_statements import LoggedStatements
 from corral.mysql.source.row_filter import RowFilter
 from corral.mysql.source.snapshot import RENAMING_S, Phase, TableState
@@ -44,6 +47,7 @@ class Pipeline:
         start: continue here instead of at the sink's checkpoint.
         snapshots: tables that get a new snapshot. The list is emptied when the checkpoint has them.
         skips: leave out the next transaction that changes something.
+        has_gap: only store in the checkpoint that the source keeps changes out of its log. Nothing can be read then.
     """
 
     def __init__(
@@ -55,6 +59,7 @@ class Pipeline:
         snapshots: list[str],
         *,
         skips: bool,
+        has_gap: bool = False,
     ) -> None:
         self._settings = settings = context.settings
         self._source = source = context.source
@@ -95,28 +100,57 @@ class Pipeline:
         read_from = start or stored.read_from or position
         self._is_replaying = read_from != position
         """Whether the binlog is before the checkpoint, and is read only for its prepared transactions."""
-        self.read_from = identify_log(source, settings.source, read_from, settings.replica_id)
+        self.read_from = replace(read_from, has_gap=True) if has_gap else self._check(read_from, position)
         """Where the binlog must be read from."""
         self._position = position if self._is_replaying else self.read_from
         self._is_known = False
         """Whether the sink has this transaction already."""
         self._tracker = Tracker(self.read_from, source.server)
-        source.check_log(self.read_from)
         self._log_kept_s = source.log_kept_s()
         if start:
             sink.note_rewound()
         sink.start(self._position, is_new=self._is_new)
-        if start and stored.position and self._may_be_ahead(start, stored.position):
-            for name in source.tables(settings.selection):
-                sink.note_skipped(name)
+        if start and stored.position:
+            self._tell_of_rewind(start, stored.position)
         if start is not None or not sink.is_recovering:
             self._reach(None)
             sink.commit()
         self._restart_snapshots()
         self._committed_s = time.monotonic()
-        if sink.ends_with is not None and not self._has(source.position(), sink.ends_with):
-            raise _lacks(sink.ends_with)
-        log.info("task %s continues at %s", settings.name, self._position)
+        if sink.ends_with is not None and not has_logged(source, sink.ends_with):
+            raise source.lacks(sink.ends_with)
+
+    def _check(self, read_from: Position, position: Position) -> Position:
+        """Check that the log continues a checkpoint, and add to ``read_from`` what lets the next run check that."""
+        source, settings = self._source, self._settings
+        identified = identify_log(source, settings.source, read_from, settings.replica_id)
+        is_same = is_same_server(source, settings.source, read_from, settings.replica_id)
+        for each in dict.fromkeys((position, read_from)):
+            check_domains(source, settings.selection, each, is_same_server=is_same)
+            source.check_log(each)
+        return identified
+
+    def _tell_of_rewind(self, start: Position, stored: Position) -> None:
+        if self._settings.writes_records and self._has_diverged(stored):
+            self._sink.note_diverged(self._position)
+        elif self._may_be_ahead(start, stored):
+            for name in self._source.tables(self._settings.selection):
+                self._sink.note_skipped(name)
+
+    def _has_diverged(self, stored: Position) -> bool:
+        """Whether consumers may have rows that no log of the source will correct."""
+        ends_with = self._sink.ends_with
+        if ends_with is not None and not has_logged(self._source, ends_with):
+            return True
+        try:
+            self._check(self._sink.checkpoint.read_from or stored, stored)
+        except HopelessError as error:
+            # A rewind is the way out of the other problems, too.
+            return isinstance(error, DivergedError)
+        except pymysql.MySQLError as error:
+            if error.args[0] != NOT_IN_LOG:
+                raise
+        return False
 
     def _first_position(self) -> Position:
         """Where a new task begins. Each table either exists there, or is created later in the binlog."""
@@ -159,6 +193,7 @@ class Pipeline:
 
     def begin(self) -> None:
         """Start a new task's snapshot if the source is idle. A heartbeat would tell that only a second later."""
+        log.info("task %s continues at %s", self._settings.name, self._position)
         if self._is_new and self._snapshot.pending and self._source.log_end().place == self._position.place:
             self.reporter.measure(None)
             self._commit_if_due(has_more=False)
@@ -230,7 +265,7 @@ class Pipeline:
         if ends_with is None or ends_with == gtid:
             self._commit_if_due(has_more=has_more and ends_with is None)
         elif self._has(self._position, ends_with):
-            raise _lacks(ends_with)
+            raise self._source.lacks(ends_with)
 
     def _can_defer_checkpoint(self) -> bool:
         """Whether nothing needs the position before the batch is full or the source pauses."""
@@ -363,7 +398,3 @@ class Pipeline:
         """Delete the events of a transaction."""
         self._prepared_after.pop(transaction, None)
         self._sink.forget(transaction)
-
-
-def _lacks(gtid: str) -> ReplicationError:
-    return ReplicationError(f"the source lacks transactions that were copied already: {gtid}")

@@ -12,7 +12,7 @@ import pymysql
 
 from corral.mysql.binlog.events import Heartbeat
 from corral.mysql.binlog.stream import Stream
-from corral.mysql.checks.binlog import check_binlog, check_replica
+from corral.mysql.checks.binlog import check_binlog, check_replica, omits_changes
 from corral.mysql.checks.names import check_names, check_new_names
 from corral.mysql.checks.task import check_filters, check_task
 from corral.mysql.errors import ConflictError, HopelessError, PurgedError, ReplicationError, UnreachableError
@@ -21,8 +21,10 @@ from corral.mysql.pipeline.delays import find_delay
 from corral.mysql.pipeline.pipeline import Pipeline
 from corral.mysql.pipeline.status import Status
 from corral.mysql.sinks.base import SinkContext
+from corral.mysql.sinks.database.checkpoints import selection_of
 from corral.mysql.sinks.kinds import sink_class
 from corral.mysql.source.database import Source
+from corral.mysql.source.log_identity import is_same_server
 from corral.mysql.source.rollbacks import Rollbacks
 from corral.mysql.source.snapshot import Snapshot
 from corral.mysql.source.xa import PreparedTransactions
@@ -42,8 +44,8 @@ __all__ = ["Replication", "Status"]
 _CAREFUL_S: Final = 60.0
 _REPETITIONS: Final = 2
 """After a failure. The first one can fail earlier, because queued rows show their conflict only at its commit."""
-_CHECK_S: Final = 30.0
-"""How often a source without changes is asked whether it has become a replica."""
+_CHECK_S: Final = 5.0
+"""How often a source without changes is asked whether it has become a replica, or is cut off from its cluster."""
 
 
 class _Closable(Protocol):
@@ -176,13 +178,13 @@ class Replication:
         settings = self._settings
         source = self._keep(opened, Source(settings.source))
         self._sides = [("source", settings.source, source)]
-        raise_for_errors(check_binlog(settings, source))
-        snapshot = Snapshot(source, settings.selection, for_records=settings.writes_records)
-        is_careful = bool(self._careful_until or self._commits_after)
-        context = SinkContext(settings, source, snapshot, self._notes, is_careful)
-        sink = self._keep(opened, sink_class(settings)(context))
-        self._sides.insert(0, ("target", settings.target, sink))
-        sink.open()
+        try:
+            raise_for_errors(check_binlog(settings, source))
+        except ReplicationError as error:
+            if omits_changes(settings.selection, source) and self._store_gap(opened, source):
+                raise ReplicationError(f"{error}. {_AFTER_GAP}") from error
+            raise
+        context, sink = self._open_sink(opened, source)
         if sink.checkpoint.position is None and self._start is None:
             # Later, tables and privileges are judged when they are needed.
             raise_for_errors(check_task(settings))
@@ -197,6 +199,33 @@ class Replication:
         pipeline = Pipeline(context, sink, self._add_bytes, self._start, self._snapshots, skips=self._skips)
         stream = Stream(settings.source, pipeline.read_from, settings.replica_id, sink.describe)
         self._follow(opened, source, stream, pipeline)
+
+    def _open_sink(self, opened: ExitStack, source: Source) -> tuple[SinkContext, Sink]:
+        settings = self._settings
+        snapshot = Snapshot(source, settings.selection, for_records=settings.writes_records)
+        is_careful = bool(self._careful_until or self._commits_after)
+        context = SinkContext(settings, source, snapshot, self._notes, is_careful)
+        sink = self._keep(opened, sink_class(settings)(context))
+        self._sides.insert(0, ("target", settings.target, sink))
+        sink.open()
+        return context, sink
+
+    def _store_gap(self, opened: ExitStack, source: Source) -> bool:
+        """Keep later runs from continuing over the changes that are not logged. Returns whether the task needs any."""
+        settings = self._settings
+        context, sink = self._open_sink(opened, source)
+        position, patterns = sink.checkpoint.position, sink.checkpoint.patterns
+        if position is None:
+            return False
+        if patterns and not omits_changes(selection_of(patterns), source):
+            # The database is newly included, and gets a snapshot.
+            return False
+        # Settings that have changed have not passed their checks, so they must not be stored.
+        is_unchanged = patterns in (None, settings.patterns) and sink.checkpoint.where == settings.selection.where
+        is_same = is_same_server(source, settings.source, position, settings.replica_id)
+        if is_same and is_unchanged and not sink.is_recovering:
+            Pipeline(context, sink, self._add_bytes, None, [], skips=False, has_gap=True)
+        return True
 
     def _follow(self, opened: ExitStack, source: Source, stream: Stream, pipeline: Pipeline) -> None:
         """Give the pipeline the changes that the source has committed."""
@@ -236,7 +265,8 @@ class Replication:
                             pipeline.handle(each, has_more)
                     if isinstance(event, Heartbeat) and time.monotonic() - checked > _CHECK_S:
                         checked = time.monotonic()
-                        raise_for_errors(check_replica(source))
+                        # The next attempt stores what it must about a lasting problem, and then fails.
+                        raise_for_errors(each._replace(may_pass=True) for each in check_replica(source))
             reporter.tick()
 
     def _add_bytes(self, status: Status) -> None:
@@ -254,6 +284,10 @@ class Replication:
 _AFTER_CONFLICT: Final = (
     "The target was changed by others, or its table differs from the source's: correct it there and start the task"
     " again, or set `conflicts`"
+)
+_AFTER_GAP: Final = (
+    "The changes until then stay missing in this server's log. To go on with it afterwards, `task rewind` to the end of"
+    " its log (FILE:OFFSET); for a target database, then run 'corral replicator verify --repair' or take new snapshots"
 )
 _FULL: Final = (1021, 1114)
 """The errors for a full disk and a full table."""
@@ -277,4 +311,9 @@ def _explained(reason: str) -> Exception:
         )
     if "purged" in reason or "Could not find" in reason:
         return PurgedError(f"the source has deleted a part of its log before it was copied: {reason}")
+    if "not in the master's binlog" in reason or "is missing the GTID" in reason:
+        return ReplicationError(
+            f"the source lacks transactions that were copied already ({reason}). To go on with the rows that it has,"
+            " `task rewind` to its gtid_binlog_pos, and run 'corral replicator verify --repair' or take new snapshots"
+        )
     return ReplicationError(f"the source cannot continue its log: {reason}")

@@ -186,6 +186,10 @@ class Sink(ABC):
         """Called before :meth:`start` when a person has chosen another position than the checkpoint."""
         return
 
+    def note_diverged(self, position: Position) -> None:
+        """Called after :meth:`start` of a rewind, if no log leads from the checkpoint to the source's rows."""
+        return
+
     def add_tables(self, position: Position) -> None:
         """Called when the run has caught up and no table is pending: the sink may add tables to the snapshot."""
         return

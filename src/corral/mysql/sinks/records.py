@@ -258,6 +258,19 @@ class RecordSink(Sink):
         log.warning("%s", cause)
         self.note_unlogged(self._selection.target(name), cause)
 
+    def note_diverged(self, position: Position) -> None:
+        existing = dict.fromkeys(self._source.tables(self._selection))
+        # The source may never have had a table.
+        for name in existing | dict.fromkeys(filter(self._selection.has, self._list_copied())):
+            cause = f"the task was rewound to a log that does not continue the records of {name}"
+            log.warning("%s", cause)
+            if not self._settings.first_copy:
+                self.note_unlogged(self._selection.target(name), cause)
+                continue
+            self.note_gap(name, cause, position)
+            if name in existing:
+                self.restart_snapshot(name)
+
     def _has_sent(self, name: TableName) -> bool:
         """Whether consumers may have rows of a table."""
         sent = self._sent_types.get(name)

@@ -40,6 +40,7 @@ _VERSION: Final = 1
 _BYTES: Final = 1024 * 1024
 """A request has changes of about this size at most, or a single one."""
 _DIFFERS: Final = "a request was repeated with other changes, so some may be missing or come twice"
+_UNREPEATED: Final = "the task was rewound in place of repeating a request, whose changes the source may lack"
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +74,8 @@ class WebhookSink(RecordSink):
         self._has_new_notices = False
         self._has_new_types = False
         self._has_skipped = False
+        self._before_rewind: list[TableName] = []
+        """The tables whose types a rewind has discarded."""
 
     @staticmethod
     def check(settings: TaskSettings, tables: list[TableName]) -> Iterator[Finding]:  # noqa: ARG004
@@ -119,7 +122,7 @@ class WebhookSink(RecordSink):
                 self._note_dropped_database(database)
 
     def _list_copied(self) -> list[TableName]:
-        return sorted(self._left_out.tables)
+        return sorted({*self._left_out.tables, *self._before_rewind})
 
     def _was_copied(self, name: TableName) -> bool:
         return self._left_out.may_have(name)
@@ -152,7 +155,16 @@ class WebhookSink(RecordSink):
 
     def note_rewound(self) -> None:
         # The program may have gone back, too. By the later types, an ALTER TABLE would seem to change nothing.
+        self._before_rewind = super()._list_copied()
         self._sent_types, self._has_new_types = {}, True
+
+    def note_diverged(self, position: Position) -> None:
+        if self.is_recovering:
+            # Only the request that cannot be repeated shows the problem. Notices outlast a failure of the next one.
+            for table in self._requests.tables:
+                self._notices[table, "", _UNREPEATED] = None
+            self._forget_requests()
+        super().note_diverged(position)
 
     @property
     def has_changes(self) -> bool:

@@ -15,7 +15,7 @@ import pymysql
 from corral.mysql.binlog.gtids import GtidSet
 from corral.mysql.binlog.positions import Position
 from corral.mysql.binlog.tables import BINARY, Column, Kind, Table
-from corral.mysql.errors import PurgedError, ReplicationError
+from corral.mysql.errors import DivergedError, PurgedError, ReplicationError
 from corral.mysql.result_rows import read_rows
 from corral.mysql.schema.charsets import Charsets
 from corral.mysql.schema.definitions import exact_definition, read_members, show_create_table
@@ -77,6 +77,9 @@ class Source:
         self.folds_names = self.variable("lower_case_table_names") == "1"
         """Whether the server turns names of databases and tables into small letters."""
         self.has_gtids = self.server.is_mariadb or self.variable("gtid_mode") == "ON"
+        self.is_galera = self.variable("wsrep_on") == "ON"
+        self.has_node_gtids = self.is_galera and self.server.is_mariadb and self.variable("wsrep_gtid_mode") != "ON"
+        """Whether the same GTID may be that of another transaction on the other nodes."""
         self._foreign_keys: ForeignKeys | None = None
         self.add_earlier_keys: Callable[[ForeignKeys], None] = lambda _: None
         """A sink may know foreign keys that the source had at the task's position, and has lost since."""
@@ -157,7 +160,7 @@ class Source:
     def check_log(self, position: Position) -> None:
         """Check that a MySQL source still has what comes after a position, and has had what comes before.
 
-        MariaDB checks it itself when it is asked for its log. Raises PurgedError, ReplicationError.
+        For MariaDB see ``check_domains``; it finds a purge itself. Raises PurgedError, DivergedError, ReplicationError.
         """
         if self.server.is_mariadb:
             return
@@ -175,18 +178,29 @@ class Source:
             self._connection,
             f"SELECT GTID_SUBTRACT(@@GLOBAL.gtid_purged, {copied}), GTID_SUBTRACT({copied}, @@GLOBAL.gtid_executed)",
         )
+        if unknown:
+            raise self.lacks(unknown.decode())
         if purged:
             raise PurgedError(f"the source has deleted these transactions before they were copied: {purged.decode()}")
-        if unknown:
-            raise ReplicationError(f"the source lacks transactions that were copied already: {unknown.decode()}")
 
     def _check_file(self, position: Position) -> None:
         if self.log_end().place < position.place:
-            raise ReplicationError(
-                f"the source lacks transactions that were copied already: its log ends before {position}"
-            )
+            raise self.lacks(f"its log ends before {position}")
         if position.file not in self.log_files():
             raise PurgedError(f"the source has deleted {position.file} before it was copied")
+
+    def lacks(self, transactions: str) -> DivergedError:
+        """The error for transactions that were copied, and that the source does not have."""
+        return self.diverged(f"the source lacks transactions that were copied already: {transactions}")
+
+    def diverged(self, problem: str) -> DivergedError:
+        """An error with the way on. That begins at the end of the log, because earlier changes may not fit the copy."""
+        end = self.position()
+        return DivergedError(
+            f"{problem}. To go on with the rows that this source has, `task rewind` to"
+            f" {end.gtids or f'{end.file}:{end.offset}'} (the end of its log); for a target database, then run"
+            " 'corral replicator verify --repair' or take new snapshots"
+        )
 
     def purged_gtids(self) -> str:
         """The transactions before the oldest file of the log."""

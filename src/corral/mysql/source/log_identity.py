@@ -1,13 +1,14 @@
 """Whether the source still has the log that a checkpoint is in.
 
 After RESET MASTER a server uses its GTIDs again. Once the new log has passed a checkpoint, the server would accept it,
-and leave out the new transactions before it.
+and leave out the new transactions before it. So would a Galera node that counts its GTIDs by itself.
 """
 
 from __future__ import annotations
 
 import logging
 import time
+import zlib
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -19,6 +20,7 @@ from corral.mysql.binlog.positions import Position
 from corral.mysql.binlog.stream import Stream
 from corral.mysql.binlog.tracker import log_was_reset
 from corral.mysql.errors import ReplicationError
+from corral.mysql.servers import text_literal
 
 if TYPE_CHECKING:
     from corral.mysql.servers import Address
@@ -26,7 +28,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("corral.replicator")
 
-_NOT_IN_LOG: Final = 1236
+NOT_IN_LOG: Final = 1236
+"""The error of a server that cannot send the part of its log that is asked for."""
 
 
 def identify_log(source: Source, address: Address, position: Position, replica_id: int) -> Position:
@@ -35,7 +38,17 @@ def identify_log(source: Source, address: Address, position: Position, replica_i
     status = dict(source.query("SHOW GLOBAL STATUS WHERE variable_name IN ('Com_reset', 'Uptime')"))
     created, resets = position.file_created, int(status[b"Com_reset"])
     is_in_doubt = is_unchecked = False
-    if position.server != source.server.identity:
+    is_same = is_same_server(source, address, position, replica_id)
+    if is_same and position.has_gap:
+        raise source.diverged("a setting of the source has kept changes out of its log for a time")
+    if not is_same and source.has_node_gtids:
+        raise source.diverged(
+            "the source is another Galera node now, and with wsrep_gtid_mode=OFF its GTIDs may be those of other"
+            " transactions: use the node that was read before, if it still has its log"
+        )
+    if not is_same:
+        # A node with the same server_id may have a file with the same name.
+        created = 0 if position.server == source.server.identity else created
         # After a failover the files are others, but replicas keep the timestamps of statements.
         is_mariadb = source.server.is_mariadb
         is_known = position.latest_s and position.has_gtids and source.has_gtids
@@ -57,6 +70,11 @@ def identify_log(source: Source, address: Address, position: Position, replica_i
         is_at_start = bool(created) and _begins_at(source, position)
         is_in_doubt = is_at_start and resets > (0 if has_restarted else position.resets)
         is_unchecked = is_at_start and has_restarted
+    if is_reset and source.is_galera:
+        raise source.diverged(
+            f"the source has another log than the one whose {position.file} was read, as after a full state transfer"
+            " (SST) or RESET MASTER" + ("" if source.has_node_gtids else ": use another node that has kept its log")
+        )
     if is_reset:
         raise log_was_reset(position.file)
     if is_in_doubt:
@@ -68,7 +86,30 @@ def identify_log(source: Source, address: Address, position: Position, replica_i
     if is_unchecked:
         # Each idle source looks like this once its files expire. A reset would have to end at exactly these GTIDs.
         log.warning("the source's log begins at %s. If RESET MASTER came before, run `verify`", position.gtids)
-    return replace(position, file_created=created, latest_s=max(position.latest_s, int(now_s)), resets=resets)
+    latest_s = max(position.latest_s, int(now_s))
+    return replace(position, file_created=created, latest_s=latest_s, resets=resets, node=_node(source), has_gap=False)
+
+
+def is_same_server(source: Source, address: Address, position: Position, replica_id: int) -> bool:
+    """Whether a position was read from this server."""
+    if position.server != source.server.identity:
+        return False
+    if not (source.is_galera and position.node) or position.node == _node(source):
+        return True
+    # A node in a container may get another name at each start. It then has the same file with the same content.
+    if position.file not in source.log_files():
+        return False
+    ((gtids,),) = source.query(f"SELECT BINLOG_GTID_POS({text_literal(position.file)}, {position.offset})")
+    is_there = gtids is not None and {*gtids.decode().split(",")} == {*position.gtids.split(",")}
+    return is_there and _creation_time(address, position, replica_id) == position.file_created
+
+
+def _node(source: Source) -> int:
+    """See :attr:`Position.node`. MySQL has its ``server_uuid`` for that."""
+    if not (source.is_galera and source.server.is_mariadb):
+        return 0
+    names = [source.variable(name) for name in ("wsrep_node_name", "hostname", "port", "datadir")]
+    return zlib.crc32(repr(names).encode())
 
 
 def _begins_at(source: Source, position: Position) -> bool:
@@ -121,6 +162,6 @@ def _timestamp(source: Source, address: Address, gtid: str, replica_id: int) -> 
                 if isinstance(event, Heartbeat) and Position(event.file, event.position, "").place >= end.place:
                     break
         except pymysql.MySQLError as error:
-            if error.args[0] != _NOT_IN_LOG:
+            if error.args[0] != NOT_IN_LOG:
                 raise
     return 0

@@ -470,6 +470,17 @@ def test_a_repair_computes_generated_columns_again(shop: Shop) -> None:
         shop.assert_same(task, "t")
 
 
+def test_a_filter_on_a_uuid_whose_table_the_source_has_renamed(shop: Shop) -> None:
+    wanted, other = (f"123e4567-e89b-12d3-a456-42665544000{digit}" for digit in "12")
+    shop.run("CREATE TABLE t (k UUID PRIMARY KEY)")
+    with shop.task(where={f"{shop.name}.t*": f"k = '{wanted}'"}) as task:
+        task.catch_up()
+    shop.run(f"INSERT INTO t VALUES ('{wanted}'), ('{other}')", "RENAME TABLE t TO t2")
+    with task:
+        task.catch_up()
+    assert shop.at_target("SELECT k FROM @@.t2") == ((wanted,),)
+
+
 def test_a_repair_exchanges_unique_values(shop: Shop) -> None:
     shop.run("CREATE TABLE t (id INT PRIMARY KEY, u INT UNIQUE)", "INSERT INTO t VALUES (1, 1), (2, 2)")
     with shop.task() as task:

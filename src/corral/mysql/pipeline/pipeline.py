@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.events import Batch, Event, Transaction
     from corral.mysql.binlog.positions import Position
     from corral.mysql.binlog.tables import Table
+    from corral.mysql.schema.tables import TableColumn
     from corral.mysql.sinks.base import Sink, SinkContext
     from corral.mysql.source.snapshot import SnapshotStep
 
@@ -300,7 +301,12 @@ class Pipeline:
 
     def _filter(self, name: TableName, table: Table) -> RowFilter:
         if name not in self._filters or self._filters[name].table is not table:
-            self._filters[name] = RowFilter(self._source, name, table, self._condition(name))
+            schema, labels = self._sink.schema(name), self._settings.selection.column_names(name)
+
+            def copied(column: str) -> TableColumn | None:
+                return None if schema is None else schema.column(labels.get(column.lower(), column))
+
+            self._filters[name] = RowFilter(self._source, name, table, self._condition(name), copied)
         return self._filters[name]
 
     def _apply_statement(self, event: Query) -> None:

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.rows import Row
     from corral.mysql.binlog.tables import Column, Table
     from corral.mysql.schema.selection import TableName
+    from corral.mysql.schema.tables import TableColumn
     from corral.mysql.source.database import Source, TableReader
 
 _UNSTABLE_WORDS: Final = frozenset(
@@ -70,8 +71,15 @@ def why_unusable(condition: str) -> str | None:
 class RowFilter:
     """The condition for one version of a table."""
 
-    def __init__(self, source: Source, name: TableName, table: Table, condition: str) -> None:
-        """Raises ReplicationError."""
+    def __init__(
+        self,
+        source: Source,
+        name: TableName,
+        table: Table,
+        condition: str,
+        copied: Callable[[str], TableColumn | None] = lambda _: None,
+    ) -> None:
+        """``copied`` gives a column as the sink has it, for one that the source has lost. Raises ReplicationError."""
         schema = source.cached_schema(name)
         if schema is not None and (refusal := check_column_uses(condition, schema)):
             raise_for_errors([refusal])
@@ -79,6 +87,7 @@ class RowFilter:
         self._source = source
         self._name = name
         self._condition = condition
+        self._copied = copied
         used = names_in(condition)
         self._indexes = [index for index, column in enumerate(table.columns) if str(column.name).lower() in used]
         self._writers = [self._writer(table.columns[index]) for index in self._indexes]
@@ -199,9 +208,10 @@ class RowFilter:
         source, is_string = self._source, column.kind is Kind.STRING
         schema = source.cached_schema(self._name)
         current = None if schema is None else schema.column(str(column.name))
-        if is_string and current is not None and current.binary_size is not None:
+        typed = current or self._copied(str(column.name))
+        if is_string and typed is not None and typed.binary_size is not None:
             # The log has UUID, INET4 and INET6 as bytes, and conditions compare them with text.
-            write, type_ = literal_writer(Kind.STRING, None), current.data_type.encode()
+            write, type_ = literal_writer(Kind.STRING, None), typed.data_type.encode()
             return lambda value: b"CAST(%s AS %s)" % (write(value), type_)
         if self.table.body and column.collation is not None and (is_string or column.members is not None):
             collation, charset = source.collations[column.collation]

@@ -172,7 +172,11 @@ def test_galera(pair: tuple[Database, Database], monkeypatch: pytest.MonkeyPatch
     )
     monkeypatch.setattr("corral.mysql.pipeline.run._CHECK_S", 0)
     pair[0].run("SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")
+    # Without a provider the server is in no cluster, and is never ready.
+    ready[0] = b"OFF"
     task = copied(pair, "galera")
+    ready[0], variables["wsrep_provider"] = b"ON", "libgalera_smm.so"
+    assert_continues(task)
     assert [(each.is_error, "wsrep_gtid_mode" in each.problem) for each in check_task(task.settings)] == [(False, True)]
 
     # The same log under another name.

@@ -77,7 +77,8 @@ class Source:
         self.folds_names = self.variable("lower_case_table_names") == "1"
         """Whether the server turns names of databases and tables into small letters."""
         self.has_gtids = self.server.is_mariadb or self.variable("gtid_mode") == "ON"
-        self.is_galera = self.variable("wsrep_on") == "ON"
+        self.is_galera = self.variable("wsrep_on") == "ON" and self.variable("wsrep_provider") != "none"
+        """A server that was taken out of its cluster may keep ``wsrep_on``."""
         self.has_node_gtids = self.is_galera and self.server.is_mariadb and self.variable("wsrep_gtid_mode") != "ON"
         """Whether the same GTID may be that of another transaction on the other nodes."""
         self._foreign_keys: ForeignKeys | None = None

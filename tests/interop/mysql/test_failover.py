@@ -162,6 +162,41 @@ def test_a_domain_that_the_log_lacks(
         assert_stops_until_rewound(task, reason)
 
 
+@pytest.mark.parametrize(
+    ("name", "applied", "ignored", "is_purged", "continues"),
+    [
+        ("stale", "{own},9-9-100", "", False, True),
+        ("restored", "{own},9-9-100", "", True, False),
+        ("filtered", "0-6-{later}", "other.%", False, True),
+        ("unfiltered", "0-6-{later}", "", False, False),
+    ],
+)
+def test_a_new_source_that_has_logged_the_checkpoint_but_not_all_that_it_has_applied(
+    pair: tuple[Database, Database], name: str, applied: str, ignored: str, is_purged: bool, continues: bool
+) -> None:
+    task = copied(pair, name)
+    change_checkpoint(task, "server", "'6'")
+    source = task.source
+    own = source.run("SELECT @@gtid_binlog_pos")[0][0]
+    applied = applied.format(own=own, later=int(own.split("-")[2]) + 1)
+    source.run(f"SET GLOBAL gtid_slave_pos = '{applied}'", f"SET GLOBAL replicate_wild_ignore_table = '{ignored}'")
+
+    def purge() -> bool:
+        source.run(f"PURGE BINARY LOGS TO '{source.run('SHOW MASTER STATUS')[0][0]}'")
+        return len(source.run("SHOW BINARY LOGS")) == 1
+
+    if is_purged:
+        source.run("FLUSH BINARY LOGS")
+        wait_until(purge, limit_s=LIMIT_S)
+    try:
+        if continues:
+            assert_continues(task)
+        else:
+            assert_stops_until_rewound(task, "has applied transactions")
+    finally:
+        source.run("SET GLOBAL replicate_wild_ignore_table = ''")
+
+
 def test_galera(pair: tuple[Database, Database], monkeypatch: pytest.MonkeyPatch) -> None:
     variables = {"wsrep_on": "ON", "wsrep_gtid_mode": "OFF", "wsrep_gtid_domain_id": "0", "wsrep_node_name": "a"}
     ready = [b"ON"]

@@ -127,7 +127,7 @@ class Pipeline:
         identified = identify_log(source, settings.source, read_from, settings.replica_id)
         is_same = is_same_server(source, settings.source, read_from, settings.replica_id)
         for each in dict.fromkeys((position, read_from)):
-            check_domains(source, settings.selection, each, is_same_server=is_same)
+            check_domains(source, settings, each, is_same_server=is_same)
             source.check_log(each)
         return identified
 

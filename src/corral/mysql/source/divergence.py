@@ -6,29 +6,33 @@ import logging
 from typing import TYPE_CHECKING
 
 from corral.mysql.binlog.gtids import MariadbPosition
+from corral.mysql.source.log_identity import is_in_log
 
 if TYPE_CHECKING:
     from corral.mysql.binlog.positions import Position
     from corral.mysql.schema.selection import Selection
+    from corral.mysql.settings import TaskSettings
     from corral.mysql.source.database import Source
 
 log = logging.getLogger("corral.replicator")
 
 
-def check_domains(source: Source, selection: Selection, position: Position, *, is_same_server: bool) -> None:
+def check_domains(source: Source, settings: TaskSettings, position: Position, *, is_same_server: bool) -> None:
     """Check a checkpoint on MariaDB, which itself passes over domains that its log lacks. Raises DivergedError."""
     if not (source.server.is_mariadb and position.has_gtids):
         return
     # A running replica logs a transaction before it counts it as applied, so this is read first.
     applied = MariadbPosition(source.query("SELECT @@GLOBAL.gtid_slave_pos")[0][0].decode()).last_ids()
     logged = _logged(source)
-    for gtid in () if is_same_server else applied:
-        if not _is_among(gtid, logged) and not position.has(gtid, is_mariadb=True):
-            raise source.diverged(
-                f"the source has applied transactions up to {gtid} that were not copied and that its log lacks, as a"
-                " replica with log_slave_updates=OFF does"
-            )
     copied = MariadbPosition(position.gtids).last_ids()
+    for gtid in () if is_same_server else applied:
+        if _is_among(gtid, logged) or position.has(gtid, is_mariadb=True):
+            continue
+        problem = f"the source has applied transactions up to {gtid} that were not copied and that its log lacks"
+        cause = _harmless_cause(source, gtid, logged)
+        if cause is None or not _has_logged_since(source, settings, copied, logged):
+            raise source.diverged(f"{problem}, as a replica with log_slave_updates=OFF does")
+        log.warning("%s, %s. Otherwise run `verify`", problem, cause)
     # A replica that has not logged them can still go on from exactly its last ones.
     missing = [gtid for gtid in copied if gtid not in applied and not _is_among(gtid, logged)]
     unknown = [gtid for gtid in missing if _split(gtid)[0] not in {domain for domain, _ in logged}]
@@ -36,7 +40,7 @@ def check_domains(source: Source, selection: Selection, position: Position, *, i
         raise source.lacks(",".join(missing))
     # The server that was read may have deleted a domain, with DELETE_DOMAIN_ID.
     if unknown and not is_same_server:
-        if not _are_local(source, selection, copied, unknown):
+        if not _are_local(source, settings.selection, copied, unknown):
             raise source.lacks(",".join(unknown))
         log.warning("the Galera node that was read before had transactions of its own: %s", ",".join(unknown))
 
@@ -47,6 +51,25 @@ def has_logged(source: Source, transaction: str) -> bool:
         # After a failover, another server may have used the same number.
         return _is_among(transaction, _logged(source))
     return source.log_end().has(transaction, is_mariadb=False)
+
+
+def _harmless_cause(source: Source, gtid: str, logged: dict[tuple[int, int], int]) -> str | None:
+    """Why a replica that logs its updates may have a GTID in ``gtid_slave_pos`` that its log lacks."""
+    if _split(gtid)[0] not in {domain for domain, _ in logged}:
+        return "probably before its log began"
+    filters = source.query("SHOW GLOBAL VARIABLES WHERE variable_name RLIKE '^replicate_(wild_)?(do|ignore)_'")
+    return "probably because of its replication filters" if any(value for _, value in filters) else None
+
+
+def _has_logged_since(
+    source: Source, settings: TaskSettings, copied: list[str], logged: dict[tuple[int, int], int]
+) -> bool:
+    """Whether the source logs what it applies, and did so at the checkpoint. One set up from a later backup did not."""
+    return (
+        source.variable("log_slave_updates") == "ON"
+        and all(_is_among(gtid, logged) for gtid in copied)
+        and any(is_in_log(source, settings.source, gtid, settings.replica_id) for gtid in copied)
+    )
 
 
 def _are_local(source: Source, selection: Selection, copied: list[str], unknown: list[str]) -> bool:

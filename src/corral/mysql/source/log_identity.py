@@ -104,6 +104,11 @@ def is_same_server(source: Source, address: Address, position: Position, replica
     return is_there and _creation_time(address, position, replica_id) == position.file_created
 
 
+def is_in_log(source: Source, address: Address, gtid: str, replica_id: int) -> bool:
+    """Whether a file of the log has this very transaction."""
+    return bool(_timestamp(source, address, gtid, replica_id))
+
+
 def _node(source: Source) -> int:
     """See :attr:`Position.node`. MySQL has its ``server_uuid`` for that."""
     if not (source.is_galera and source.server.is_mariadb):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import signal
 import time
+from contextlib import contextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -236,20 +237,56 @@ def test_galera(pair: tuple[Database, Database], monkeypatch: pytest.MonkeyPatch
             task.fail()
 
 
+@contextmanager
+def restarted(server: Database, *options: str) -> Iterator[None]:
+    def restart(*options: str) -> None:
+        server.kill(signal.SIGTERM)
+        server._options = list(options)
+        server.start()
+
+    restart(*options)
+    try:
+        yield
+    finally:
+        restart()
+
+
+def assert_finds_gap(task: Task) -> None:
+    with task, pytest.raises(ReplicationError, match="stay missing in this server's log"):
+        task.fail()
+
+
 @pytest.mark.parametrize(("name", "option"), [("ignored", "--binlog-ignore-db=ignored"), ("off", "--skip-log-bin")])
 def test_a_corrected_setting_does_not_bring_changes_back(
     pair: tuple[Database, Database], name: str, option: str
 ) -> None:
-    def restart(*options: str) -> None:
-        task.source.kill(signal.SIGTERM)
-        task.source._options = list(options)
-        task.source.start()
-
     task = copied(pair, name)
-    restart(option)
-    try:
-        with task, pytest.raises(ReplicationError, match="stay missing in this server's log"):
-            task.fail()
-    finally:
-        restart()
+    with restarted(task.source, option):
+        assert_finds_gap(task)
+    # Other tables do not help.
+    task.settings = replace(task.settings, selection=replace(task.settings.selection, exclude=(f"{name}.other",)))
     assert_stops_until_rewound(task, "has kept changes out of its log")
+
+
+def test_a_setting_that_has_cost_the_task_nothing(pair: tuple[Database, Database]) -> None:
+    task = copied(pair, "spared")
+    source, settings = task.source, task.settings
+    source.run("CREATE DATABASE scratch", "SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")
+    task.settings = replace(settings, selection=replace(settings.selection, include=("spared", "scratch")))
+    assert_continues(task)
+    with restarted(source, "--binlog-ignore-db=scratch", "--log-slave-updates=OFF"):
+        assert_finds_gap(task)
+        task.settings = settings
+        assert_continues(task)
+
+        configure = f"CHANGE MASTER TO MASTER_HOST='{LOOPBACK}', MASTER_PORT={task.target.port}"
+        source.run(configure)
+        assert_finds_gap(task)
+        source.run("RESET SLAVE ALL")
+        assert_continues(task)
+
+        # As if the replica had run meanwhile.
+        source.run(configure)
+        assert_finds_gap(task)
+        source.run("RESET SLAVE ALL", "SET GLOBAL gtid_slave_pos = CONCAT(@@gtid_binlog_pos, ',4-8-1')")
+        assert_stops_until_rewound(task, "has kept changes out of its log")

@@ -36,8 +36,8 @@ class Position:
     """How many RESET statements ``server`` had run since its start, when the reader began."""
     node: int = field(default=0, compare=False)
     """Tells Galera nodes apart, which may share their ``server_id``; 0 if unknown, and for other servers."""
-    has_gap: bool = field(default=False, compare=False)
-    """Whether ``server`` was seen with a setting that keeps changes after this position out of its log."""
+    gap: int = field(default=0, compare=False)
+    """Not 0 if ``server`` was seen with a setting that keeps changes after this position out of its log."""
 
     @classmethod
     def without_gtids(cls, file: str, offset: int, server: str) -> Position:
@@ -68,8 +68,8 @@ class Position:
     @property
     def file_identity(self) -> str:
         """What tells the log from one with the same names; empty if unknown. Sinks store it beside :meth:`to_json`."""
-        numbers = f"{self.file_created}/{self.latest_s}/{self.resets}/{self.node}/{self.has_gap:d}"
-        return f"{self.server}/{self.file}/{numbers}" if self.latest_s or self.has_gap else ""
+        numbers = f"{self.file_created}/{self.latest_s}/{self.resets}/{self.node}/{self.gap}"
+        return f"{self.server}/{self.file}/{numbers}" if self.latest_s or self.gap else ""
 
     def with_file_identity(self, identity: str) -> Position:
         """Add a stored :attr:`file_identity`. It is of another file if an older worker has moved the position."""
@@ -77,12 +77,12 @@ class Position:
         if not identity.startswith(file):
             return self
         created, latest_s, resets, node, gap, *_ = *map(int, identity.removeprefix(file).split("/")), 0, 0, 0
-        return replace(self, file_created=created, latest_s=latest_s, resets=resets, node=node, has_gap=bool(gap))
+        return replace(self, file_created=created, latest_s=latest_s, resets=resets, node=node, gap=gap)
 
     def to_json(self) -> str:
         """The position as text."""
         fields = asdict(self)
-        del fields["latest_s"], fields["resets"], fields["node"], fields["has_gap"]
+        del fields["latest_s"], fields["resets"], fields["node"], fields["gap"]
         if self.has_gtids or not self.file_created:
             # Older workers refuse another field. They cannot run tasks without GTIDs anyway.
             del fields["file_created"]

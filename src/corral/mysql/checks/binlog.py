@@ -58,8 +58,16 @@ def check_binlog(settings: TaskSettings, source: Source) -> Iterator[Finding]:
 
 def omits_changes(selection: Selection, source: Source) -> bool:
     """Whether a setting keeps changes out of the log, which will not show that once the setting is corrected."""
-    if source.variable("log_bin") == "OFF" or any(each.is_error for each in _check_filters(selection, source)):
-        return True
+    return source.variable("log_bin") == "OFF" or filters_changes(selection, source) or omits_updates(source)
+
+
+def filters_changes(selection: Selection, source: Source) -> bool:
+    """Whether ``binlog_do_db`` or ``binlog_ignore_db`` leaves out a copied database."""
+    return any(each.is_error for each in _check_filters(selection, source))
+
+
+def omits_updates(source: Source) -> bool:
+    """Whether the log lacks the changes of a primary, and does not show that."""
     # MySQL counts a replica's unlogged transactions as purged.
     return (source.server.is_mariadb or not source.has_gtids) and any(_check_updates(source))
 
@@ -78,7 +86,8 @@ def _check_updates(source: Source) -> Iterator[Finding]:
         yield Finding(
             True,
             f"the source is a replica with {name}=OFF, so its log lacks the changes of its primary",
-            f"set {name}=ON in its my.cnf and restart it, or use the primary as the source",
+            f"set {name}=ON in its my.cnf and restart it, or use the primary as the source"
+            + ("" if source.is_galera else "; if it follows none any more, RESET SLAVE ALL (or RESET REPLICA ALL)"),
         )
 
 
@@ -103,7 +112,12 @@ def _is_replica(source: Source) -> bool:
     except pymysql.OperationalError as error:
         if error.args[0] != _DENIED:
             raise
-    # MariaDB wants the privilege SLAVE MONITOR. Every user can see whether replication is running.
+    # MariaDB wants the privilege SLAVE MONITOR.
+    return is_replicating(source)
+
+
+def is_replicating(source: Source) -> bool:
+    """Whether replication is running, which every user can see."""
     rows = source.query("SHOW GLOBAL STATUS WHERE variable_name IN ('Slave_running', 'Slaves_running')")
     return any(value not in (b"OFF", b"0") for _, value in rows)
 

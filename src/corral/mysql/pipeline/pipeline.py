@@ -14,6 +14,7 @@ import pymysql
 from corral.mysql.binlog.events import Change, Format, Heartbeat, Query, Rows, TransactionStart
 from corral.mysql.binlog.tracker import Tracker
 from corral.mysql.checks.binlog import check_time_format
+from corral.mysql.checks.gaps import is_harmless
 from corral.mysql.errors import DivergedError, HopelessError, ReplicationError
 from corral.mysql.findings import raise_for_errors
 from corral.mysql.pipeline.status import Reporter, Status
@@ -48,7 +49,7 @@ class Pipeline:
         start: continue here instead of at the sink's checkpoint.
         snapshots: tables that get a new snapshot. The list is emptied when the checkpoint has them.
         skips: leave out the next transaction that changes something.
-        has_gap: only store in the checkpoint that the source keeps changes out of its log. Nothing can be read then.
+        gap: only store in the checkpoint that the source keeps changes out of its log. Nothing can be read then.
     """
 
     def __init__(
@@ -60,7 +61,7 @@ class Pipeline:
         snapshots: list[str],
         *,
         skips: bool,
-        has_gap: bool = False,
+        gap: int = 0,
     ) -> None:
         self._settings = settings = context.settings
         self._source = source = context.source
@@ -101,7 +102,7 @@ class Pipeline:
         read_from = start or stored.read_from or position
         self._is_replaying = read_from != position
         """Whether the binlog is before the checkpoint, and is read only for its prepared transactions."""
-        self.read_from = replace(read_from, has_gap=True) if has_gap else self._check(read_from, position)
+        self.read_from = replace(read_from, gap=gap) if gap else self._check(read_from, position)
         """Where the binlog must be read from."""
         self._position = position if self._is_replaying else self.read_from
         self._is_known = False
@@ -124,8 +125,11 @@ class Pipeline:
     def _check(self, read_from: Position, position: Position) -> Position:
         """Check that the log continues a checkpoint, and add to ``read_from`` what lets the next run check that."""
         source, settings = self._source, self._settings
-        identified = identify_log(source, settings.source, read_from, settings.replica_id)
         is_same = is_same_server(source, settings.source, read_from, settings.replica_id)
+        has_other_tables = self._sink.checkpoint.patterns != self._patterns
+        if is_same and read_from.gap and not is_harmless(read_from.gap, source, has_other_tables=has_other_tables):
+            raise source.diverged("a setting of the source has kept changes out of its log for a time")
+        identified = identify_log(source, settings.source, read_from, settings.replica_id)
         for each in dict.fromkeys((position, read_from)):
             check_domains(source, settings, each, is_same_server=is_same)
             source.check_log(each)

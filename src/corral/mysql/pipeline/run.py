@@ -13,6 +13,7 @@ import pymysql
 from corral.mysql.binlog.events import Heartbeat
 from corral.mysql.binlog.stream import Stream
 from corral.mysql.checks.binlog import check_binlog, check_replica, omits_changes
+from corral.mysql.checks.gaps import describe_gap
 from corral.mysql.checks.names import check_names, check_new_names
 from corral.mysql.checks.task import check_filters, check_task
 from corral.mysql.errors import ConflictError, HopelessError, PurgedError, ReplicationError, UnreachableError
@@ -224,7 +225,8 @@ class Replication:
         is_unchanged = patterns in (None, settings.patterns) and sink.checkpoint.where == settings.selection.where
         is_same = is_same_server(source, settings.source, position, settings.replica_id)
         if is_same and is_unchanged and not sink.is_recovering:
-            Pipeline(context, sink, self._add_bytes, None, [], skips=False, has_gap=True)
+            gap = describe_gap(settings.selection, source, sink.checkpoint.read_from or position)
+            Pipeline(context, sink, self._add_bytes, None, [], skips=False, gap=gap)
         return True
 
     def _follow(self, opened: ExitStack, source: Source, stream: Stream, pipeline: Pipeline) -> None:
@@ -287,7 +289,8 @@ _AFTER_CONFLICT: Final = (
 )
 _AFTER_GAP: Final = (
     "The changes until then stay missing in this server's log. To go on with it afterwards, `task rewind` to the end of"
-    " its log (FILE:OFFSET); for a target database, then run 'corral replicator verify --repair' or take new snapshots"
+    " its log (FILE:OFFSET); for a target database, then run 'corral replicator verify --repair' or take new snapshots."
+    " Try `task start` first if you only exclude databases, or reset a MariaDB replica that was not running"
 )
 _FULL: Final = (1021, 1114)
 """The errors for a full disk and a full table."""

@@ -21,13 +21,9 @@ def check_domains(source: Source, settings: TaskSettings, position: Position, *,
     """Check a checkpoint on MariaDB, which itself passes over domains that its log lacks. Raises DivergedError."""
     if not (source.server.is_mariadb and position.has_gtids):
         return
-    # A running replica logs a transaction before it counts it as applied, so this is read first.
-    applied = MariadbPosition(source.query("SELECT @@GLOBAL.gtid_slave_pos")[0][0].decode()).last_ids()
-    logged = _logged(source)
+    applied, logged = _applied(source), _logged(source)
     copied = MariadbPosition(position.gtids).last_ids()
-    for gtid in () if is_same_server else applied:
-        if _is_among(gtid, logged) or position.has(gtid, is_mariadb=True):
-            continue
+    for gtid in () if is_same_server else applied_only(source, position):
         problem = f"the source has applied transactions up to {gtid} that were not copied and that its log lacks"
         cause = _harmless_cause(source, gtid, logged)
         if cause is None or not _has_logged_since(source, settings, copied, logged):
@@ -43,6 +39,13 @@ def check_domains(source: Source, settings: TaskSettings, position: Position, *,
         if not _are_local(source, settings.selection, copied, unknown):
             raise source.lacks(",".join(unknown))
         log.warning("the Galera node that was read before had transactions of its own: %s", ",".join(unknown))
+
+
+def applied_only(source: Source, position: Position) -> list[str]:
+    """The GTIDs in MariaDB's ``gtid_slave_pos`` that are neither in its log nor before a position."""
+    # A running replica logs a transaction before it counts it as applied, so that is read first.
+    applied, logged = _applied(source), _logged(source)
+    return [gtid for gtid in applied if not _is_among(gtid, logged) and not position.has(gtid, is_mariadb=True)]
 
 
 def has_logged(source: Source, transaction: str) -> bool:
@@ -79,6 +82,10 @@ def _are_local(source: Source, selection: Selection, copied: list[str], unknown:
     shared = int(source.variable("wsrep_gtid_domain_id") or 0)
     is_same_cluster = any(_split(gtid)[0] == shared for gtid in copied if gtid not in unknown)
     return is_same_cluster and all(source.engine(name) == "InnoDB" for name in source.tables(selection))
+
+
+def _applied(source: Source) -> list[str]:
+    return MariadbPosition(source.query("SELECT @@GLOBAL.gtid_slave_pos")[0][0].decode()).last_ids()
 
 
 def _logged(source: Source) -> dict[tuple[int, int], int]:

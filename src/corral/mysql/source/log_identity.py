@@ -39,8 +39,6 @@ def identify_log(source: Source, address: Address, position: Position, replica_i
     created, resets = position.file_created, int(status[b"Com_reset"])
     is_in_doubt = is_unchecked = False
     is_same = is_same_server(source, address, position, replica_id)
-    if is_same and position.has_gap:
-        raise source.diverged("a setting of the source has kept changes out of its log for a time")
     if not is_same and source.has_node_gtids:
         raise source.diverged(
             "the source is another Galera node now, and with wsrep_gtid_mode=OFF its GTIDs may be those of other"
@@ -87,7 +85,7 @@ def identify_log(source: Source, address: Address, position: Position, replica_i
         # Each idle source looks like this once its files expire. A reset would have to end at exactly these GTIDs.
         log.warning("the source's log begins at %s. If RESET MASTER came before, run `verify`", position.gtids)
     latest_s = max(position.latest_s, int(now_s))
-    return replace(position, file_created=created, latest_s=latest_s, resets=resets, node=_node(source), has_gap=False)
+    return replace(position, file_created=created, latest_s=latest_s, resets=resets, node=_node(source), gap=0)
 
 
 def is_same_server(source: Source, address: Address, position: Position, replica_id: int) -> bool:

@@ -6,18 +6,20 @@ import logging
 from typing import TYPE_CHECKING
 
 from corral.mysql.binlog.gtids import MariadbPosition
-from corral.mysql.source.log_identity import is_in_log
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from corral.mysql.binlog.positions import Position
     from corral.mysql.schema.selection import Selection
-    from corral.mysql.settings import TaskSettings
     from corral.mysql.source.database import Source
 
 log = logging.getLogger("corral.replicator")
 
 
-def check_domains(source: Source, settings: TaskSettings, position: Position, *, is_same_server: bool) -> None:
+def check_domains(
+    source: Source, selection: Selection, position: Position, is_in_log: Callable[[str], bool], *, is_same_server: bool
+) -> None:
     """Check a checkpoint on MariaDB, which itself passes over domains that its log lacks. Raises DivergedError."""
     if not (source.server.is_mariadb and position.has_gtids):
         return
@@ -26,7 +28,7 @@ def check_domains(source: Source, settings: TaskSettings, position: Position, *,
     for gtid in () if is_same_server else applied_only(source, position):
         problem = f"the source has applied transactions up to {gtid} that were not copied and that its log lacks"
         cause = _harmless_cause(source, gtid, logged)
-        if cause is None or not _has_logged_since(source, settings, copied, logged):
+        if cause is None or not _has_logged_since(source, copied, logged, is_in_log):
             raise source.diverged(f"{problem}, as a replica with log_slave_updates=OFF does")
         log.warning("%s, %s. Otherwise run `verify`", problem, cause)
     # A replica that has not logged them can still go on from exactly its last ones.
@@ -36,7 +38,7 @@ def check_domains(source: Source, settings: TaskSettings, position: Position, *,
         raise source.lacks(",".join(missing))
     # The server that was read may have deleted a domain, with DELETE_DOMAIN_ID.
     if unknown and not is_same_server:
-        if not _are_local(source, settings.selection, copied, unknown):
+        if not _are_local(source, selection, copied, unknown):
             raise source.lacks(",".join(unknown))
         log.warning("the Galera node that was read before had transactions of its own: %s", ",".join(unknown))
 
@@ -65,13 +67,13 @@ def _harmless_cause(source: Source, gtid: str, logged: dict[tuple[int, int], int
 
 
 def _has_logged_since(
-    source: Source, settings: TaskSettings, copied: list[str], logged: dict[tuple[int, int], int]
+    source: Source, copied: list[str], logged: dict[tuple[int, int], int], is_in_log: Callable[[str], bool]
 ) -> bool:
     """Whether the source logs what it applies, and did so at the checkpoint. One set up from a later backup did not."""
     return (
         source.variable("log_slave_updates") == "ON"
         and all(_is_among(gtid, logged) for gtid in copied)
-        and any(is_in_log(source, settings.source, gtid, settings.replica_id) for gtid in copied)
+        and any(map(is_in_log, copied))
     )
 
 

@@ -290,3 +290,26 @@ def test_a_setting_that_has_cost_the_task_nothing(pair: tuple[Database, Database
         assert_finds_gap(task)
         source.run("RESET SLAVE ALL", "SET GLOBAL gtid_slave_pos = CONCAT(@@gtid_binlog_pos, ',4-8-1')")
         assert_stops_until_rewound(task, "has kept changes out of its log")
+
+
+def test_two_way_tasks_after_a_server_is_replaced(pair: tuple[Database, Database]) -> None:
+    first, second = pair
+    first.run("CREATE DATABASE mutual", "CREATE TABLE mutual.t (id INT PRIMARY KEY)")
+    there, back = Task(first, second, "there", include=("mutual",)), Task(second, first, "back", include=("mutual",))
+    there.settings = replace(there.settings, two_way=True)
+    back.settings = replace(back.settings, two_way=True, first_copy=False)
+    changes = ("INSERT INTO mutual.t VALUES (1)", "ALTER TABLE mutual.t ADD v INT", "DELETE FROM mutual.t")
+    try:
+        with there:
+            there.catch_up()
+            with back:
+                back.catch_up()
+        for number, change in enumerate(changes, 70):
+            first.run(f"SET GLOBAL server_id = {number}")
+            first.run(change)
+            with there, back:
+                for task in (there, back, there):
+                    task.catch_up()
+            assert difference(first, second, "mutual.t") == []
+    finally:
+        first.run("SET GLOBAL server_id = 7")

@@ -165,7 +165,7 @@ class Replication:
 
     def _explain(self, error: pymysql.MySQLError) -> str:
         """What is wrong, and how to solve it if that is known."""
-        text = str(error.args[-1])
+        text = str(error.args[-1]) or f"a server has ended the connection (error {error.args[0]})"
         if error.args[0] in _FULL:
             return f"no room at the target: {text}"
         if error.args[0] in _FORBIDDEN:

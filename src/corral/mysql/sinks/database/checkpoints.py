@@ -239,9 +239,13 @@ class CheckpointStore:
         self._file_identity = position.file_identity
         return [f"REPLACE INTO {_BINLOGS} VALUES ({self._task}, {text_literal(self._file_identity)})".encode()]
 
-    def mark_statement(self) -> bytes:
-        """The statement that tells readers of the target's log, at the beginning of a transaction, where it is from."""
-        return f"UPDATE {_TASKS} SET changed = NOW(6) WHERE name = {self._task}".encode()
+    def mark_statement(self, position: Position | None) -> bytes:
+        """The statement that tells readers of the target's log, at the beginning of a transaction, where it is from.
+
+        They see the server of ``position``, or else of the stored one. The transaction must replace ``position``.
+        """
+        named = "" if position is None else f", position = {text_literal(position.to_json())}"
+        return f"UPDATE {_TASKS} SET changed = NOW(6){named} WHERE name = {self._task}".encode()
 
     def table_statement(self, table: TableName, state: TableState | None) -> bytes:
         """The statement that stores the state of a table's snapshot, or forgets it."""

@@ -81,7 +81,11 @@ class LoopPrevention:
             return
         for _, row in event.rows:
             position, pending = row[_POSITION], row[_PENDING]
-            if not isinstance(position, bytes) or json.loads(position).get("server") != self._target:
+            # After a failover, a position behind the mark may still be of the old server.
+            is_own = self._is_loop or (
+                isinstance(position, bytes) and json.loads(position).get("server") == self._target
+            )
+            if not is_own:
                 continue
             if self._has_rows and not self._is_loop:
                 raise ReplicationError(

@@ -119,9 +119,10 @@ class Target:
             selection: which columns are hidden, or have other names.
             writers: how many transactions are applied at once, as long as no rule for conflicts needs their order.
             merges: whether several updates or deletes may share a statement, in which the server chooses their order.
-            source: the server with whose global settings generated columns are computed.
+            source: the server that changes come from. Generated columns are computed with its global settings.
         """
         self._address = address
+        self._source_identity = source.server.identity if source else None
         of_source = read_expression_settings(source.query) if source else {}
         self._for_expressions = {name: value for name, value in of_source.items() if name in FOR_SESSIONS}
         self._connection = self._connect()
@@ -423,7 +424,7 @@ class Target:
         if self._conflicts is not None:
             queue.insert(0, b"SAVEPOINT batch")
         if not self._is_open:
-            queue[:0] = [*BEGIN, self._store.mark_statement()] if self._is_two_way else BEGIN
+            queue[:0] = [*BEGIN, self._mark_statement()] if self._is_two_way else BEGIN
             self._is_open = True
         try:
             run_batch(self._connection, queue)
@@ -432,6 +433,12 @@ class Target:
                 raise
             query(self._connection, "ROLLBACK TO SAVEPOINT batch")
             self._run_one_by_one(queue[queue.index(b"SAVEPOINT batch") + 1 :], self._conflicts)
+
+    def _mark_statement(self) -> bytes:
+        # After a failover, the stored position still names the old server. A repair has no position.
+        if self._position is None or self._source_identity is None:
+            return self._store.mark_statement(None)
+        return self._store.mark_statement(replace(self._position, server=self._source_identity))
 
     def _run_one_by_one(self, queue: list[RowStatement | bytes], conflicts: Conflicts) -> None:
         """Run statements again, of which one has met other rows than it should."""

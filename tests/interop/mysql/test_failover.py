@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import signal
 import time
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -13,8 +13,11 @@ import pytest
 
 from corral.mysql.checks.task import check_task
 from corral.mysql.errors import DivergedError, PurgedError, ReplicationError, UnreachableError
+from corral.mysql.schema.selection import TableName
 from corral.mysql.source.database import Source
 from corral.mysql.source.start_position import read_position
+from corral.mysql.verify.comparison import TableResult
+from corral.mysql.verify.repair import Repair
 from tests.support.interop.databases import PASSWORD, Database
 from tests.support.interop.peers import LOOPBACK
 from tests.support.interop.replicated import LIMIT_S, Task, address, difference
@@ -225,7 +228,17 @@ def test_galera(pair: tuple[Database, Database], monkeypatch: pytest.MonkeyPatch
     change_checkpoint(task, "server", "'6'")
     assert_stops_until_rewound(task, "another Galera node")
 
-    variables["wsrep_gtid_mode"] = "ON"
+    # Another node, started outside the cluster.
+    source = task.source
+    source.run("SET GLOBAL server_id = 60")
+    variables["wsrep_provider"] = "none"
+    try:
+        with task, pytest.raises(DivergedError, match="another Galera node"):
+            task.fail()
+    finally:
+        source.run("SET GLOBAL server_id = 7")
+
+    variables["wsrep_provider"], variables["wsrep_gtid_mode"] = "libgalera_smm.so", "ON"
     add_to_checkpoint(task, "9-6-2")
     change_checkpoint(task, "server", "'6'")
     assert_continues(task)
@@ -249,6 +262,24 @@ def restarted(server: Database, *options: str) -> Iterator[None]:
         yield
     finally:
         restart()
+
+
+def test_a_restart_may_have_changed_log_slave_updates(pair: tuple[Database, Database]) -> None:
+    renamed, moved = copied(pair, "renamed"), copied(pair, "moved")
+    source = moved.source
+    source.run("SET timestamp = UNIX_TIMESTAMP() - 5", "INSERT INTO moved.t VALUES (2)")
+    with moved:
+        moved.catch_up()
+    change_checkpoint(moved, "server", "'6'")
+    source.run("SET GLOBAL gtid_slave_pos = CONCAT(@@gtid_binlog_pos, ',9-9-100')")
+    source.kill(signal.SIGTERM)
+    source.start()
+    assert_stops_until_rewound(moved, "has applied transactions")
+    source.run("SET GLOBAL server_id = 61")
+    try:
+        assert_continues(renamed)
+    finally:
+        source.run("SET GLOBAL server_id = 7", "SET GLOBAL gtid_slave_pos = @@gtid_binlog_pos")
 
 
 def assert_finds_gap(task: Task) -> None:
@@ -311,5 +342,15 @@ def test_two_way_tasks_after_a_server_is_replaced(pair: tuple[Database, Database
                 for task in (there, back, there):
                     task.catch_up()
             assert difference(first, second, "mutual.t") == []
+
+        # The positions name the old server, so neither task counts as caught up.
+        first.run("SET GLOBAL server_id = 80")
+        result = TableResult(TableName("mutual", "t"))
+        for task in (there, back):
+            with closing(Repair(task.settings, 0)) as repair, pytest.raises(ReplicationError, match="has not applied"):
+                repair.correct(result)
+        first.run("INSERT INTO mutual.t VALUES (2, 2)")
+        with closing(Repair(back.settings, 0)) as repair, pytest.raises(ReplicationError, match="task there has not"):
+            repair.correct(result)
     finally:
         first.run("SET GLOBAL server_id = 7")

@@ -22,7 +22,7 @@ from corral.mysql.schema.selection import TableName
 from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.source.divergence import check_domains, has_logged
 from corral.mysql.source.history import without_history
-from corral.mysql.source.log_identity import NOT_IN_LOG, identify_log, is_in_log, is_same_server
+from corral.mysql.source.log_identity import NOT_IN_LOG, has_logged_through, identify_log, is_same_server
 from corral.mysql.source.logged_statements import LoggedStatements
 from corral.mysql.source.row_filter import RowFilter
 from corral.mysql.source.snapshot import RENAMING_S, Phase, TableState
@@ -130,9 +130,9 @@ class Pipeline:
         if is_same and read_from.gap and not is_harmless(read_from.gap, source, has_other_tables=has_other_tables):
             raise source.diverged("a setting of the source has kept changes out of its log for a time")
         identified = identify_log(source, settings.source, read_from, settings.replica_id)
-        in_log = partial(is_in_log, source, settings.source, replica_id=settings.replica_id)
         for each in dict.fromkeys((position, read_from)):
-            check_domains(source, settings.selection, each, in_log, is_same_server=is_same)
+            is_logged = partial(has_logged_through, source, settings.source, each, settings.replica_id)
+            check_domains(source, settings.selection, each, is_logged, is_same_server=is_same)
             source.check_log(each)
         return identified
 

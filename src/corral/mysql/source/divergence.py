@@ -18,7 +18,12 @@ log = logging.getLogger("corral.replicator")
 
 
 def check_domains(
-    source: Source, selection: Selection, position: Position, is_in_log: Callable[[str], bool], *, is_same_server: bool
+    source: Source,
+    selection: Selection,
+    position: Position,
+    has_logged_through: Callable[[], bool],
+    *,
+    is_same_server: bool,
 ) -> None:
     """Check a checkpoint on MariaDB, which itself passes over domains that its log lacks. Raises DivergedError."""
     if not (source.server.is_mariadb and position.has_gtids):
@@ -28,7 +33,7 @@ def check_domains(
     for gtid in () if is_same_server else applied_only(source, position):
         problem = f"the source has applied transactions up to {gtid} that were not copied and that its log lacks"
         cause = _harmless_cause(source, gtid, logged)
-        if cause is None or not _has_logged_since(source, copied, logged, is_in_log):
+        if cause is None or not _has_logged_since(source, copied, logged, has_logged_through):
             raise source.diverged(f"{problem}, as a replica with log_slave_updates=OFF does")
         log.warning("%s, %s. Otherwise run `verify`", problem, cause)
     # A replica that has not logged them can still go on from exactly its last ones.
@@ -67,13 +72,13 @@ def _harmless_cause(source: Source, gtid: str, logged: dict[tuple[int, int], int
 
 
 def _has_logged_since(
-    source: Source, copied: list[str], logged: dict[tuple[int, int], int], is_in_log: Callable[[str], bool]
+    source: Source, copied: list[str], logged: dict[tuple[int, int], int], has_logged_through: Callable[[], bool]
 ) -> bool:
-    """Whether the source logs what it applies, and did so at the checkpoint. One set up from a later backup did not."""
+    """Whether the source logs what it applies, and has since the checkpoint. One from a later backup has not."""
     return (
         source.variable("log_slave_updates") == "ON"
         and all(_is_among(gtid, logged) for gtid in copied)
-        and any(map(is_in_log, copied))
+        and has_logged_through()
     )
 
 

@@ -39,7 +39,7 @@ def identify_log(source: Source, address: Address, position: Position, replica_i
     created, resets = position.file_created, int(status[b"Com_reset"])
     is_in_doubt = is_unchecked = False
     is_same = is_same_server(source, address, position, replica_id)
-    if not is_same and source.has_node_gtids:
+    if not is_same and (source.has_node_gtids or (position.node and _had_node_gtids(source))):
         raise source.diverged(
             "the source is another Galera node now, and with wsrep_gtid_mode=OFF its GTIDs may be those of other"
             " transactions: use the node that was read before, if it still has its log"
@@ -94,17 +94,34 @@ def is_same_server(source: Source, address: Address, position: Position, replica
         return False
     if not (source.is_galera and position.node) or position.node == _node(source):
         return True
-    # A node in a container may get another name at each start. It then has the same file with the same content.
+    # A node in a container may get another name at each start.
+    return _is_same_log(source, address, position, replica_id)
+
+
+def has_logged_through(source: Source, address: Address, position: Position, replica_id: int) -> bool:
+    """Whether a MariaDB has logged a position's last transaction, and cannot have had other settings since."""
+    now_s = int(source.query("SELECT UNIX_TIMESTAMP()")[0][0])
+    started_s = now_s - int(source.query("SHOW GLOBAL STATUS LIKE 'Uptime'")[0][1])
+    last = parse_position(position.gtids, is_mariadb=True).last_ids()
+    logged_s = max((_timestamp(source, address, gtid, replica_id) for gtid in last), default=0)
+    # Only a restart changes log_slave_updates. The server that was read may have restarted for a new server_id.
+    return logged_s >= started_s or (logged_s > 0 and _is_same_log(source, address, position, replica_id))
+
+
+def _is_same_log(source: Source, address: Address, position: Position, replica_id: int) -> bool:
+    """Whether a MariaDB has the position's file, with the same content."""
     if position.file not in source.log_files():
         return False
     ((gtids,),) = source.query(f"SELECT BINLOG_GTID_POS({text_literal(position.file)}, {position.offset})")
     is_there = gtids is not None and {*gtids.decode().split(",")} == {*position.gtids.split(",")}
-    return is_there and _creation_time(address, position, replica_id) == position.file_created
+    here = replace(position, server=source.server.identity)
+    return is_there and _creation_time(address, here, replica_id) == position.file_created
 
 
-def is_in_log(source: Source, address: Address, gtid: str, replica_id: int) -> bool:
-    """Whether a file of the log has this very transaction."""
-    return bool(_timestamp(source, address, gtid, replica_id))
+def _had_node_gtids(source: Source) -> bool:
+    """Whether this is a Galera node that was started outside its cluster, with a log of GTIDs of its own."""
+    was_node = source.variable("wsrep_on") == "ON" or source.variable("wsrep_provider") not in (None, "", "none")
+    return was_node and source.variable("wsrep_gtid_mode") == "OFF"
 
 
 def _node(source: Source) -> int:

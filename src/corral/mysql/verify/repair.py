@@ -104,7 +104,9 @@ class Repair:
         """Until it has caught up, a row that differs may be one that was written at the target."""
         table = self._settings.selection.target(name)
         server = self._target.server.identity
-        tasks = [task for task, at in read_positions(self._source.query, table).items() if at.server == server]
+        positions = read_positions(self._source.query, table)
+        # After a failover of the target, the opposite task names the old server until it has read from the new one.
+        tasks = [task for task, at in positions.items() if at.server == server] or [*positions]
         if tasks:
             with closing(Source(self._settings.target)) as target:
                 # A task that was deleted may have left its position.
@@ -120,6 +122,8 @@ class Repair:
         while not any(
             position.has(end.gtids, is_mariadb=is_mariadb) if position.has_gtids else end.place <= position.place
             for position in filter(None, positions())
+            # Corrections are marked with the stored server, and would come back to another one.
+            if not self._settings.two_way or position.server == source.server.identity
         ):
             if time.monotonic() >= limit:
                 raise ReplicationError(f"the task {task} has not applied all changes: start it, or solve what stops it")

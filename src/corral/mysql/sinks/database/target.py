@@ -9,7 +9,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
-from pymysql.constants import CLIENT
 
 from corral.mysql.binlog.events import Change
 from corral.mysql.binlog.rows import ABSENT
@@ -21,23 +20,20 @@ from corral.mysql.schema.dialects import translated
 from corral.mysql.schema.foreign_keys import ForeignKeys, read_foreign_keys
 from corral.mysql.schema.selection import Selection, TableName
 from corral.mysql.schema.tables import read_collations, read_schema
-from corral.mysql.servers import connect, disconnect, identify, query, quoted, text_literal
+from corral.mysql.servers import disconnect, identify, query, quoted, text_literal
 from corral.mysql.settings import ConflictRule
 from corral.mysql.sinks.database.batches import BEGIN, COMMIT, run_alone, run_batch
 from corral.mysql.sinks.database.checkpoints import CheckpointStore, PendingChange
 from corral.mysql.sinks.database.conflicts import Conflicts
+from corral.mysql.sinks.database.connections import TRANSIENT_ERRORS, Connector, prepare_schema_change
 from corral.mysql.sinks.database.expression_settings import (
-    FOR_SESSIONS,
-    assignment,
     check_generated_columns,
     differing_settings,
-    may_depend_on,
     read_expression_settings,
 )
 from corral.mysql.sinks.database.prepared_tables import check_prepared_table
 from corral.mysql.sinks.database.row_statements import RowChange, RowStatement, RowWriter, merged
-from corral.mysql.sinks.database.strict_mode import LAX, prepare_session
-from corral.mysql.sinks.database.triggers import VARIABLE, check_triggers
+from corral.mysql.sinks.database.triggers import check_triggers
 from corral.mysql.sinks.database.writers import Unit, Writers
 from corral.mysql.source.database import TableReader
 
@@ -63,26 +59,8 @@ _UNIT_BYTES: Final = 128 * 1024
 """Transactions are committed together up to about this size, if several writers work."""
 _COPIED_TOGETHER: Final = 200
 """Rows of the snapshot in one statement, if they are large."""
-_LOCK_WAIT_S: Final = 20
 _TRIGGERS_S: Final = 5.0
 """How often the triggers of a table that changes are read."""
-_FOR_SCHEMA_CHANGES: Final = {
-    "sql_mode": f"'{LAX}'",
-    # The source has checked them, and parents may be missing here.
-    "foreign_key_checks": "'OFF'",
-    "explicit_defaults_for_timestamp": "'ON'",
-    # The source has taken the table, perhaps with another engine, and logs a generated key as a part of it.
-    "innodb_strict_mode": "'OFF'",
-    "sql_generate_invisible_primary_key": "'OFF'",
-}
-_UNKNOWN_LOCALE: Final = 1649
-_PRIVILEGED: Final = {
-    "default_collation_for_utf8mb4": logging.WARNING,
-    "explicit_defaults_for_timestamp": logging.WARNING,
-    "sql_generate_invisible_primary_key": logging.WARNING,
-    "innodb_strict_mode": logging.DEBUG,
-}
-"""Variables that a session may be unable to set, and how that is logged. They do not decide values of rows."""
 
 log = logging.getLogger("corral.replicator")
 
@@ -121,11 +99,10 @@ class Target:
             merges: whether several updates or deletes may share a statement, in which the server chooses their order.
             source: the server that changes come from. Generated columns are computed with its global settings.
         """
-        self._address = address
         self._source_identity = source.server.identity if source else None
         of_source = read_expression_settings(source.query) if source else {}
-        self._for_expressions = {name: value for name, value in of_source.items() if name in FOR_SESSIONS}
-        self._connection = self._connect()
+        self._connector = Connector(address, of_source)
+        self._connection = self._connector.connect()
         self._differing_settings = differing_settings(of_source, partial(query, self._connection))
         self._warnings: set[Finding] = set()
         self._schema_connection: Any = None
@@ -156,48 +133,15 @@ class Target:
         self.pending: PendingChange | None = None
         """The schema change that has begun after the position. It is stored until the position has passed it."""
         self._writers_at_once = (
-            None if self._compares_rows or writers < 2 else Writers(self._connect_writer, writers, self._store.check)
+            None
+            if self._compares_rows or writers < 2
+            else Writers(self._connector.connect_writer, writers, self._store.check)
         )
         self._needs_order = False
         """Whether the queue has changes that must not be made beside others."""
         self._rows: set[int] = set()
         """What stands for the rows that the queue changes."""
         self.server = identify(self._connection)
-
-    def _connect(self) -> Any:
-        connection = connect(self._address, client_flag=CLIENT.FOUND_ROWS | CLIENT.MULTI_STATEMENTS)
-        try:
-            self._set_variables(connection)
-        except pymysql.MySQLError as error:
-            if error.args[0] != _UNKNOWN_LOCALE:
-                raise
-            # Few tables depend on it, so it is no reason to copy none.
-            locale = self._for_expressions.pop("lc_time_names")
-            log.warning("the target lacks lc_time_names=%s: generated names of days and months may differ", locale)
-            self._set_variables(connection)
-        prepare_session(connection)
-        # The library does not ask for it.
-        connection.max_allowed_packet = int(query(connection, "SELECT @@max_allowed_packet")[0][0])
-        return connection
-
-    def _set_variables(self, connection: Any) -> None:
-        for_expressions = "".join(f", {assignment(*each)}" for each in self._for_expressions.items())
-        query(
-            connection,
-            f"SET SESSION time_zone = '+00:00', innodb_lock_wait_timeout = {_LOCK_WAIT_S},"
-            " foreign_key_checks = 1, character_set_results = NULL, sql_safe_updates = 0, sql_auto_is_null = 0,"
-            f" sql_quote_show_create = 1, {VARIABLE} = 1{for_expressions}"
-            # The source has judged the rows, and may have done so without its checks.
-            " /*M!100201 , check_constraint_checks = 0 */",
-        )
-
-    def _connect_writer(self) -> Any:
-        connection = self._connect()
-        # Without locks on the gaps between rows, transactions rarely wait for each other. Servers that log statements
-        # need these locks.
-        if query(connection, "SHOW VARIABLES LIKE 'binlog_format'")[0:1] != ((b"binlog_format", b"STATEMENT"),):
-            query(connection, "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED")
-        return connection
 
     def close(self) -> None:
         """End the connection. What is not committed is rolled back."""
@@ -588,15 +532,15 @@ class Target:
             self.pending = replace(self.pending or PendingChange("", ""), statement=statement)
             self.commit()
         self._settle()
-        connection = self._schema_connection = self._connect()
+        connection = self._schema_connection = self._connector.connect()
         try:
             # After close(), this raises: a stopped run must not begin a change.
             self._connection.ping(reconnect=False)
             self._store.begin_schema_change(connection)
-            _set_variables(connection, {**_FOR_SCHEMA_CHANGES, **(settings or {})}, statement)
+            prepare_schema_change(connection, settings or {}, statement)
             query(connection, statement.encode(errors="surrogateescape"))
         except pymysql.DatabaseError as error:
-            if error.args[0] in _LOST:
+            if error.args[0] in TRANSIENT_ERRORS:
                 raise
             raise ReplicationError(f"the target refuses a schema change: {error.args[1]}: {statement}") from error
         finally:
@@ -608,25 +552,3 @@ class Target:
         """Note that tables of the target have changed."""
         for cache in (self._schemas, self._writers, self._parents):
             cache.clear()
-
-
-def _set_variables(connection: Any, settings: Mapping[str, str], statement: str) -> None:
-    """Set those of a session's variables that the server has, for a schema change."""
-    names = ", ".join(f"'{name}'" for name in settings)
-    current = dict(query(connection, f"SHOW SESSION VARIABLES WHERE variable_name IN ({names})"))
-    for name, value in settings.items():
-        now = current.get(name.encode())
-        if now is None or f"'{now.decode()}'" == value:
-            continue
-        try:
-            query(connection, f"SET SESSION {name} = {value}")
-        except pymysql.OperationalError as error:
-            if error.args[0] == _UNKNOWN_LOCALE and not may_depend_on(name, statement):
-                continue
-            if name not in _PRIVILEGED or error.args[0] in _LOST:
-                raise
-            log.log(_PRIVILEGED[name], "a schema change runs without %s = %s: %s", name, value, error.args[1])
-
-
-_LOST: Final = (2006, 2013, 1053, 1205, 1213, 1317, 1927, 3024)
-"""The connection is lost, the server stops, or others hold a lock: worth another attempt."""

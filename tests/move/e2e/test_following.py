@@ -266,7 +266,7 @@ def test_a_group_changes_over_under_load(brokers: tuple[Broker, Broker]) -> None
 def test_quotas_that_are_left_out_are_named(
     brokers: tuple[Broker, Broker], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """A KRaft cluster can have a user called ``<default>``, whose quota limits nobody else."""
+    """In a KRaft cluster, the quota of a user called ``<default>`` applies only to that user."""
     here, there = (ClientProperties(bootstrap_servers=broker.address) for broker in brokers)
     default, named = (json.dumps([[["user", name]], "consumer_byte_rate"]) for name in (None, "<default>"))
     listings = iter([None, None, {named: 1.0}])

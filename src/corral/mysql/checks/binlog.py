@@ -50,7 +50,7 @@ def check_binlog(settings: TaskSettings, source: Source) -> Iterator[Finding]:
         yield Finding(
             False,
             "the source is a Galera node with wsrep_gtid_mode=OFF, so the task cannot follow a failover to another one",
-            "set wsrep_gtid_mode=ON on all nodes, and one wsrep_gtid_domain_id that is no node's gtid_domain_id",
+            "set wsrep_gtid_mode=ON on all nodes, with one wsrep_gtid_domain_id that differs from each gtid_domain_id",
         )
     yield from check_replica(source)
     yield from _check_filters(settings.selection, source)

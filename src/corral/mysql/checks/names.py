@@ -79,10 +79,10 @@ def _check_letter_case(selection: Selection, source: Source) -> Iterator[Finding
     wrong = [each for each in (*selection.include, *selection.exclude, *tables) if each != each.lower()]
     if source.folds_names and wrong:
         problem = f"the source has lower_case_table_names=1, so these names match nothing: {some(wrong)}"
-        yield Finding(True, problem, "write them in small letters")
+        yield Finding(True, problem, "write them in lower case")
     if source.variable("lower_case_table_names") == "2":
         problem = "the source has lower_case_table_names=2, and the task tells names apart by their case"
-        yield Finding(False, problem, "create and name all copied tables in small letters")
+        yield Finding(False, problem, "create and name all copied tables in lower case")
 
 
 def _check_hidden(selection: Selection, source: Source, names: list[TableName]) -> Iterator[Finding]:

@@ -139,7 +139,7 @@ class Statement:
     ) -> str:
         """The text with other names of tables, always with their databases, and of columns.
 
-        ``columns`` gives the new names of a table's columns by the old ones in small letters.
+        ``columns`` gives the new names of a table's columns by the old ones in lower case.
         """
         changes = [(each.start, each.end, quoted(*rename(each.name))) for each in self.mentions]
         own = columns(self.tables[0]) if self.tables else {}

@@ -51,7 +51,7 @@ def show_create_table(run: Callable[[str], Any], name: TableName) -> str | None:
 
 
 def column_tokens(definition: str) -> dict[str, list[Token]]:
-    """The tokens of each column in the result of SHOW CREATE TABLE, by its name in small letters."""
+    """The tokens of each column in the result of SHOW CREATE TABLE, by its name in lower case."""
     items: list[list[Token]] = [[]]
     depth = 0
     for token in read_tokens(definition):

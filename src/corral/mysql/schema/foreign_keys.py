@@ -18,7 +18,7 @@ _ACTION: Final = re.compile(r" ON (DELETE|UPDATE) (CASCADE|SET NULL|SET DEFAULT)
 
 
 class ForeignKey(NamedTuple):
-    """A foreign key. The names of columns are in small letters."""
+    """A foreign key. The names of columns are in lower case."""
 
     child: TableName
     name: str

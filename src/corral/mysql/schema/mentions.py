@@ -84,7 +84,7 @@ def column_mentions(
     Args:
         tokens: the statement.
         tables: the tables in it.
-        names: the columns that are looked for, in small letters.
+        names: the columns that are looked for, in lower case.
 
     Yields the token, and the table that it belongs to; None for the table of the statement.
     """

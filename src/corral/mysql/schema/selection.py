@@ -63,12 +63,12 @@ class Selection:
         )
 
     def hidden_patterns(self, name: TableName) -> set[str]:
-        """The patterns of a table's hidden columns, in small letters."""
+        """The patterns of a table's hidden columns, in lower case."""
         parts = [pattern.lower().rpartition(".") for pattern in self.hidden]
         return {column for table, _, column in parts if fnmatchcase(str(name).lower(), table)}
 
     def column_names(self, name: TableName) -> dict[str, str]:
-        """The names of a table's columns at the target, if they are others, by those of the source in small letters."""
+        """The names of a table's columns at the target, if they are others, by those of the source in lower case."""
         start = f"{name}."
         return {key[len(start) :].lower(): new for key, new in self.renamed.items() if key.startswith(start)}
 

@@ -68,7 +68,7 @@ def read_tokens(text: str, sql_mode: int = 0) -> list[Token]:
 
 
 def names_in(text: str) -> set[str]:
-    """All words and names of a text in small letters: a superset of the columns that it names."""
+    """All words and names of a text in lower case: a superset of the columns that it names."""
     return {token.name.lower() for token in read_tokens(text)}
 
 
@@ -96,7 +96,7 @@ def replaced(text: str, changes: Iterable[tuple[int, int, str]]) -> str:
 
 
 def with_other_names(condition: str, names: Mapping[str, str]) -> str:
-    """A condition with other columns. All names in it have quotes; ``names`` has the old ones in small letters."""
+    """A condition with other columns. All names in it have quotes; ``names`` has the old ones in lower case."""
     if not names:
         return condition
     columns = [token for token in read_tokens(condition) if token.word == "" and token.name.lower() in names]

@@ -50,7 +50,7 @@ class TopicPositions:
         self.sent_types: dict[TableName, SentTypes] = {}
         """As :meth:`read` has found them."""
         self.uuid_columns: dict[TableName, dict[str, bool]] = {}
-        """Likewise."""
+        """Which columns of each table are UUIDs, as :meth:`read` has found them."""
         self._others: dict[str, bool] = {}
         """The other tasks with this prefix, and whether their records have the text of a UUID."""
         self._their_text_tables: set[TableName] = set()

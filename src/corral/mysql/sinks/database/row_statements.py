@@ -103,7 +103,7 @@ class RowWriter:
         compares_rows: whether a row is only changed if all its values are those that the source had. Otherwise the key
             is enough.
         hidden: columns whose values are not copied.
-        names: the names of columns at the target, if they are others, by those of the source in small letters.
+        names: the names of columns at the target, if they are others, by those of the source in lower case.
         version: that of the target's server.
         charsets: those of the target's server. With them, a text that it would cut raises ReplicationError.
     """

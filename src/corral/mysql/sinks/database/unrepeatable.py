@@ -98,7 +98,7 @@ class UnrepeatableChanges:
         return False
 
     def _hidden(self, name: TableName, schema: TableSchema) -> dict[str, bool]:
-        """Whether each hidden column can be NULL, by its name at the source in small letters."""
+        """Whether each hidden column can be NULL, by its name at the source in lower case."""
         old_names = {new: old for old, new in self._selection.column_names(name).items()}
         columns = {old_names.get(each.name, each.name).lower(): each.is_nullable for each in schema.columns}
         return {column: columns[column] for column in self._selection.hidden_columns(name, columns)}

@@ -350,7 +350,7 @@ def test_two_way_tasks_after_a_server_is_replaced(pair: tuple[Database, Database
             with closing(Repair(task.settings, 0)) as repair, pytest.raises(ReplicationError, match="has not applied"):
                 repair.correct(result)
         first.run("INSERT INTO mutual.t VALUES (2, 2)")
-        with closing(Repair(back.settings, 0)) as repair, pytest.raises(ReplicationError, match="task there has not"):
+        with closing(Repair(back.settings, 0)) as repair, pytest.raises(ReplicationError, match="task that copies"):
             repair.correct(result)
     finally:
         first.run("SET GLOBAL server_id = 7")

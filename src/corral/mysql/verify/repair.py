@@ -105,14 +105,15 @@ class Repair:
         table = self._settings.selection.target(name)
         server = self._target.server.identity
         positions = read_positions(self._source.query, table)
+        opposite = [task for task, at in positions.items() if at.server == server]
         # After a failover of the target, the opposite task names the old server until it has read from the new one.
-        tasks = [task for task, at in positions.items() if at.server == server] or [*positions]
+        # Until then it looks like a task that reads from a third server, so the message names none.
+        tasks = opposite or [*positions]
+        label = " or ".join(opposite) or f"that copies {table} back"
         if tasks:
             with closing(Source(self._settings.target)) as target:
                 # A task that was deleted may have left its position.
-                self._wait(
-                    target, " or ".join(tasks), lambda: map(read_positions(self._source.query, table).get, tasks)
-                )
+                self._wait(target, label, lambda: map(read_positions(self._source.query, table).get, tasks))
 
     def _wait(self, source: Source, task: str, positions: Callable[[], Iterable[Position | None]]) -> None:
         """Wait until a task has applied what its source has done up to now."""

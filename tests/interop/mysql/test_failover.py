@@ -354,3 +354,11 @@ def test_two_way_tasks_after_a_server_is_replaced(pair: tuple[Database, Database
             repair.correct(result)
     finally:
         first.run("SET GLOBAL server_id = 7")
+
+
+def test_a_repair_does_not_trust_a_position_in_a_log_that_was_reset(pair: tuple[Database, Database]) -> None:
+    task = copied(pair, "overtaken")
+    # As after a reset, the position has the source's own GTID with a number that the log has not reached.
+    change_checkpoint(task, "gtids", "REGEXP_REPLACE(JSON_VALUE(position, '$.gtids'), '-[0-9]+(?=,|$)', '-999999')")
+    with closing(Repair(task.settings, 0)) as repair, pytest.raises(ReplicationError, match="has not applied"):
+        repair.correct(TableResult(TableName("overtaken", "t")))

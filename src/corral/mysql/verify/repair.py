@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 import pymysql
 
 from corral.mysql.checks.names import check_new_names
-from corral.mysql.errors import ConflictError, ReplicationError
+from corral.mysql.errors import ConflictError, DivergedError, ReplicationError
 from corral.mysql.findings import raise_for_errors
 from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.servers import quoted
@@ -18,6 +18,7 @@ from corral.mysql.sinks.database.checkpoints import read_positions
 from corral.mysql.sinks.database.row_statements import RowStatement
 from corral.mysql.sinks.database.target import Target
 from corral.mysql.source.database import Source
+from corral.mysql.source.divergence import check_domains
 from corral.mysql.source.json_types import JsonTypes
 
 if TYPE_CHECKING:
@@ -117,11 +118,10 @@ class Repair:
 
     def _wait(self, source: Source, task: str, positions: Callable[[], Iterable[Position | None]]) -> None:
         """Wait until a task has applied what its source has done up to now."""
-        is_mariadb = source.server.is_mariadb
         end = source.position()
         limit = time.monotonic() + self._patience_s
         while not any(
-            position.has(end.gtids, is_mariadb=is_mariadb) if position.has_gtids else end.place <= position.place
+            self._has_reached(source, position, end)
             for position in filter(None, positions())
             # Corrections are marked with the stored server, and would come back to another one.
             if not self._settings.two_way or position.server == source.server.identity
@@ -129,6 +129,19 @@ class Repair:
             if time.monotonic() >= limit:
                 raise ReplicationError(f"the task {task} has not applied all changes: start it, or solve what stops it")
             time.sleep(_LOOK_S)
+
+    def _has_reached(self, source: Source, position: Position, end: Position) -> bool:
+        if not position.has_gtids:
+            return end.place <= position.place
+        if not position.has(end.gtids, is_mariadb=source.server.is_mariadb):
+            return False
+        # After RESET MASTER, a position in the old log seems to be past the end of the new one.
+        try:
+            check_domains(source, self._settings.selection, position, lambda: False, is_same_server=True)
+            source.check_log(position)
+        except DivergedError:
+            return False
+        return True
 
     def _correct_rows(self, result: TableResult, reader: TableReader, wanted: Mapping[str, list[Any]]) -> int:
         for attempt in range(_ATTEMPTS):

@@ -343,9 +343,18 @@ def test_two_way_tasks_after_a_server_is_replaced(pair: tuple[Database, Database
                     task.catch_up()
             assert difference(first, second, "mutual.t") == []
 
+        # Older versions have stored no selection, and no tables with first_copy = false.
+        for table in ("selections", "copies"):
+            first.run(f"DELETE FROM corral_replicator.{table} WHERE task = 'back'")
+        second.run("INSERT INTO mutual.t VALUES (3, 3)")
+        with there:
+            there.catch_up()
+        result = TableResult(TableName("mutual", "t"))
+        with closing(Repair(there.settings, 0)) as repair, pytest.raises(ReplicationError, match="task back has not"):
+            repair.correct(result)
+
         # The positions name the old server, so neither task counts as caught up.
         first.run("SET GLOBAL server_id = 80")
-        result = TableResult(TableName("mutual", "t"))
         for task in (there, back):
             with closing(Repair(task.settings, 0)) as repair, pytest.raises(ReplicationError, match="has not applied"):
                 repair.correct(result)

@@ -102,13 +102,15 @@ def read_complete_tables(run: Callable[[str], Any], task: str) -> list[TableName
 
 
 def read_positions(run: Callable[[str], Any], table: TableName) -> dict[str, Position]:
-    """By the name of each task that copies a table of its source to this server."""
+    """By the name of each task that may copy a table of its source to this server."""
     where = "source_schema = {} AND source_table = {}".format(*map(text_literal, table))
     tasks = {task for (task,) in _select(run, f"SELECT task FROM {_COPIES} WHERE {where}")}
     # A task that is behind has yet to learn of new tables.
     selections = _select(run, f"SELECT task, patterns FROM {_SELECTIONS}")
     tasks.update(task for task, patterns in selections if selection_of(json.loads(patterns)).has(table))
     rows = _select(run, f"SELECT name, position FROM {_TASKS} WHERE position IS NOT NULL")
+    # Older versions have stored no selection, so their tasks may copy any table.
+    tasks = tasks or {name for name, _ in rows} - {task for task, _ in selections}
     return {name.decode(): Position.from_json(position) for name, position in rows if name in tasks}
 
 

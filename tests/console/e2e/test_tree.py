@@ -14,7 +14,7 @@ from corral.console.clusters import Place
 from corral.testing import Ensemble
 from tests.support.console.beside import server_with_console
 from tests.support.console.browser import browser_page, running_console
-from tests.support.waiting import PATIENT_MEMBERS
+from tests.support.waiting import PATIENT_MEMBERS, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -133,8 +133,9 @@ def test_editor_checks_and_shows_conflicts_and_history_puts_back(service: Served
 
         page.get_by_role("tab", name="History").click()
         history = page.locator(".history > li")
-        history.nth(2).wait_for()
-        assert [text.split()[0] for text in history.all_inner_texts()] == ["Data", "Data", "Created"]
+        # The watch event of the last change can make the page load the history again.
+        titles = ["Data", "Data", "Created"]
+        wait_until(lambda: [text.split()[0] for text in history.all_inner_texts()] == titles, "the history is shown")
         history.nth(2).get_by_role("button", name="Put this back").click()
         page.get_by_role("dialog").get_by_role("button", name="Put back").click()
         page.get_by_text("Put back.").wait_for()

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Final
 import pytest
 from click.testing import CliRunner
 from kazoo.client import KazooClient
-from kazoo.exceptions import AuthFailedError, ConnectionClosedError, NoAuthError
+from kazoo.exceptions import NoAuthError
+from kazoo.protocol.states import KeeperState
 from kazoo.security import make_acl
 
 import corral
@@ -21,6 +22,7 @@ from corral.cli.shell.entry import shell
 from tests.support.certificates import stranger, write_pem, write_trust
 from tests.support.interop.go_programs import build_go
 from tests.support.interop.peers import APACHE_JARS, HERE, SERVERS, Server, java
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -50,34 +52,47 @@ def server(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
         "zookeeper.authProvider.x509": "org.apache.zookeeper.server.auth.X509AuthenticationProvider",
     }
     with SERVERS[request.param](directory / "data", config, properties=properties) as running:
-        with connected(running, "alice", "s3cret") as client:
+        with kazoo_client(running, "alice", "s3cret") as client:
+            client.start(20)
             client.create("/closed", DATA, acl=[make_acl("sasl", "alice", all=True)])
             client.create("/open", b"for everybody")
         yield running
 
 
 @contextmanager
-def connected(server: Server, user: str = "", password: str = "") -> Iterator[KazooClient]:
+def kazoo_client(server: Server, user: str = "", password: str = "") -> Iterator[KazooClient]:
     """Without a user the client does not log in."""
     options = {"mechanism": "DIGEST-MD5", "username": user, "password": password} if user else None
     client = KazooClient(server.address, sasl_options=options, connection_retry={"max_tries": 1})
     try:
-        client.start(20)
         yield client
     finally:
         client.stop()
         client.close()
 
 
+def states_until_refused(client: KazooClient) -> list[str]:
+    # kazoo is CONNECTED before it logs in. After a refusal, start() returns or raises, depending on which of its
+    # threads runs first.
+    states: list[str] = []
+    client.add_listener(lambda _: states.append(client.client_state))
+    client.start_async()
+    wait_until(lambda: len(states) > 1, "the end of the session")
+    return states
+
+
 def test_kazoo(server: Server) -> None:
     for user, password in (("alice", "s3cret"), ("root", "r00t")):
-        with connected(server, user, password) as client:
+        with kazoo_client(server, user, password) as client:
+            client.start(20)
             assert client.get("/closed")[0] == DATA
     for user in ("alice", "mallory"):
-        with connected(server, user, "wrong") as client, pytest.raises((AuthFailedError, ConnectionClosedError)):
+        with kazoo_client(server, user, "wrong") as client:
+            assert states_until_refused(client) == [KeeperState.CONNECTED, KeeperState.AUTH_FAILED]
+    with kazoo_client(server) as client:
+        client.start(20)
+        with pytest.raises(NoAuthError):
             client.get("/closed")
-    with connected(server) as client, pytest.raises(NoAuthError):
-        client.get("/closed")
 
 
 def test_apaches_shell(server: Server, tmp_path: Path) -> None:

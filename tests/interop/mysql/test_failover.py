@@ -10,7 +10,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import pytest
+from click.testing import CliRunner
 
+from corral.cli.replicator.verify import verify
 from corral.mysql.checks.task import check_task
 from corral.mysql.errors import DivergedError, PurgedError, ReplicationError, UnreachableError
 from corral.mysql.schema.selection import TableName
@@ -371,3 +373,101 @@ def test_a_repair_does_not_trust_a_position_in_a_log_that_was_reset(pair: tuple[
     change_checkpoint(task, "gtids", "REGEXP_REPLACE(JSON_VALUE(position, '$.gtids'), '-[0-9]+(?=,|$)', '-999999')")
     with closing(Repair(task.settings, 0)) as repair, pytest.raises(ReplicationError, match="has not applied"):
         repair.correct(TableResult(TableName("overtaken", "t")))
+
+
+def two_way(pair: tuple[Database, Database], name: str, *, starts_back: bool = True) -> tuple[Task, Task]:
+    """Opposite tasks that have copied a row, and are stopped."""
+    first, second = pair
+    for server in pair:
+        # A repair would wait for the tasks that other tests have left without a selection.
+        server.run("DROP DATABASE IF EXISTS corral_replicator")
+    first.run(f"CREATE DATABASE {name}", f"CREATE TABLE {name}.t (id INT PRIMARY KEY, v INT)")
+    first.run(f"INSERT INTO {name}.t VALUES (1, 1)")
+    there, back = Task(first, second, name, include=(name,)), Task(second, first, f"{name}_back", include=(name,))
+    there.settings = replace(there.settings, two_way=True)
+    back.settings = replace(back.settings, two_way=True, first_copy=False)
+    with there:
+        there.catch_up()
+        # A new two-way task waits until each task has passed its last schema change.
+        first.run(f"UPDATE {name}.t SET v = 0")
+        there.catch_up()
+    if starts_back:
+        with back:
+            back.catch_up()
+    return there, back
+
+
+def repair_added_row(task: Task, patience_s: float) -> int:
+    with closing(Repair(task.settings, patience_s)) as repair:
+        return repair.correct(TableResult(TableName(task.settings.name, "t"), added=["`id` = 2"]))
+
+
+def test_a_repair_needs_each_task_that_copies_back(pair: tuple[Database, Database]) -> None:
+    first, second = pair
+    there, back = two_way(pair, "awaited", starts_back=False)
+    second.run("INSERT INTO awaited.t VALUES (2, 2)")
+    with pytest.raises(ReplicationError, match=r"no task has begun to copy awaited\.t back"):
+        repair_added_row(there, 0)
+
+    with back:
+        back.catch_up()
+    first.run("REPLACE INTO corral_replicator.copies VALUES ('awaited_back', 'awaited', 't', 'copying', NULL, 0)")
+    with pytest.raises(ReplicationError, match="awaited_back has not completed its snapshot"):
+        repair_added_row(there, 0)
+
+    archive = Task(second, first, "awaited_archive", include=("awaited",), renamed={"awaited": "awaited_archive"})
+    second.run("INSERT INTO awaited.t VALUES (3, 3)")
+    with archive:
+        archive.catch_up()
+    with pytest.raises(ReplicationError, match=r"awaited_back has not applied.*delete its row"):
+        repair_added_row(there, 0)
+    assert second.run("SELECT COUNT(*) FROM awaited.t") == ((3,),)
+
+
+def test_a_repair_keeps_what_is_written_at_the_target_meanwhile(
+    pair: tuple[Database, Database], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    second = pair[1]
+    there, _ = two_way(pair, "meanwhile")
+    second.run("SET sql_log_bin = 0", "INSERT INTO meanwhile.t VALUES (2, 2)")
+    monkeypatch.setattr(Repair, "_wait_for_task", lambda _: second.run("UPDATE meanwhile.t SET v = 3 WHERE id = 2"))
+    assert repair_added_row(there, 0) == 0
+    assert second.run("SELECT v FROM meanwhile.t WHERE id = 2") == ((3,),)
+
+
+def test_the_order_of_a_file_does_not_decide_which_side_is_right(
+    pair: tuple[Database, Database], tmp_path: Path
+) -> None:
+    there, back = two_way(pair, "undecided")
+    pair[1].run("SET sql_log_bin = 0", "INSERT INTO undecided.t VALUES (2, 2)")
+    lines = []
+    for task in (there, back):
+        lines += [f"[tasks.{task.settings.name}]", 'include = ["undecided"]', "two_way = true"]
+        for side, server in (("source", task.source), ("target", task.target)):
+            lines += [
+                f'{side} = {{host = "{LOOPBACK}", port = {server.port}, user = "corral", password = "{PASSWORD}"}}'
+            ]
+    (tmp_path / "tasks.toml").write_text("\n".join(lines))
+    command = [str(tmp_path / "tasks.toml"), "--repair", "--yes", "--patience", "0"]
+    result = CliRunner().invoke(verify, command)
+    assert (result.exit_code, result.output.count("choose with --task")) == (1, 2)
+    # With a choice, the repair begins, and finds that the tasks are stopped.
+    assert "has not applied all changes" in CliRunner().invoke(verify, [*command, "--task", "undecided_back"]).output
+    assert pair[1].run("SELECT COUNT(*) FROM undecided.t") == ((2,),)
+
+
+def test_a_repair_finds_a_reset_that_has_reached_the_same_gtids(pair: tuple[Database, Database]) -> None:
+    first, second = pair
+    there, _ = two_way(pair, "reused")
+    ((gtid,),) = second.run("SELECT @@gtid_binlog_pos")
+
+    def has_no_readers() -> bool:
+        return not second.run("SELECT 1 FROM information_schema.processlist WHERE command = 'Binlog Dump'")
+
+    wait_until(has_no_readers, limit_s=LIMIT_S)
+    second.run("RESET MASTER", f"SET gtid_seq_no = {gtid.split('-')[2]}", "INSERT INTO reused.t VALUES (2, 2)")
+    select = "SELECT JSON_VALUE(position, '$.gtids') FROM corral_replicator.tasks WHERE name = 'reused_back'"
+    assert first.run(select) == second.run("SELECT @@gtid_binlog_pos")
+    with pytest.raises(ReplicationError, match=r"reused_back has not applied.*RESET MASTER"):
+        repair_added_row(there, 0)
+    assert second.run("SELECT COUNT(*) FROM reused.t") == ((2,),)

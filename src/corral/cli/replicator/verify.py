@@ -42,7 +42,7 @@ comparison_options = option_group(
 @click.argument("tasks", type=any_file)
 @click.option("--task", "names", multiple=True, help="Only this task; can be given several times.")
 @comparison_options
-def verify(tasks: Path, names: tuple[str, ...], **options: Any) -> None:
+def verify(tasks: Path, names: tuple[str, ...], repair: bool, **options: Any) -> None:
     """Compare the rows of source and target, also while they change.
 
     Without --repair, nothing is changed. The exit status is 1 if something differs, or a task cannot be compared.
@@ -51,13 +51,24 @@ def verify(tasks: Path, names: tuple[str, ...], **options: Any) -> None:
     for name in names:
         if name not in tables:
             raise click.ClickException(f"{tasks} has no task {name}")
+    # Of two opposite tasks, the first in the file would delete all rows that only its target has.
+    two_way = [] if names else [name for name, table in tables.items() if table.get("two_way")]
     is_same = True
     for name in names or tables:
+        is_undecided = repair and name in two_way and len(two_way) > 1
         try:
-            is_same &= not verify_task(read_task(name, tables[name]), **options)
+            different = verify_task(read_task(name, tables[name]), repair=repair and not is_undecided, **options)
         except click.ClickException as error:
             error.show()
             is_same = False
+            continue
+        is_same &= not different
+        if different and is_undecided:
+            click.echo(
+                f"{name} is not repaired, because either side may be right: choose with --task the two-way task whose"
+                " source is right. Rows that only its target has are deleted, so save those that you need",
+                err=True,
+            )
     sys.exit(0 if is_same else 1)
 
 

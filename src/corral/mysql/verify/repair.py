@@ -10,22 +10,25 @@ from typing import TYPE_CHECKING, Any, Final
 import pymysql
 
 from corral.mysql.checks.names import check_new_names
-from corral.mysql.errors import ConflictError, DivergedError, ReplicationError
+from corral.mysql.errors import ConflictError, ReplicationError
 from corral.mysql.findings import raise_for_errors
+from corral.mysql.schema.selection import OWN_DATABASE
 from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.servers import quoted
-from corral.mysql.sinks.database.checkpoints import read_positions
+from corral.mysql.sinks.database.checkpoints import read_copying_tasks, read_positions
 from corral.mysql.sinks.database.row_statements import RowStatement
 from corral.mysql.sinks.database.target import Target
 from corral.mysql.source.database import Source
 from corral.mysql.source.divergence import check_domains
 from corral.mysql.source.json_types import JsonTypes
+from corral.mysql.source.log_identity import identify_log
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Callable, Mapping
 
     from corral.mysql.binlog.positions import Position
     from corral.mysql.schema.selection import TableName
+    from corral.mysql.servers import Address
     from corral.mysql.settings import TaskSettings
     from corral.mysql.source.database import TableReader
     from corral.mysql.verify.comparison import TableResult
@@ -35,11 +38,16 @@ _LOOK_S: Final = 0.2
 _DEADLOCK, _LOCK_WAIT = 1213, 1205
 
 
+def _behind(task: str) -> str:
+    return f"the task {task} has not applied all changes: start it, or solve what stops it"
+
+
 class Repair:
     """Corrects what a comparison has found. Close it at the end.
 
     A row is only written after the task has applied all that the source had done when the row was read. So a change
-    that is on the way is not applied twice.
+    that is on the way is not applied twice. With two-way tasks, the opposite one must also have applied all that the
+    target had done when the row was read there, and the row must not have changed since.
     """
 
     def __init__(self, settings: TaskSettings, patience_s: float) -> None:
@@ -49,6 +57,8 @@ class Repair:
         self._source = Source(settings.source)
         self._types: JsonTypes | None = None
         """Of the table that is being corrected."""
+        self._seen: dict[str, list[Any]] = {}
+        """The rows of the target before the wait for the opposite task, by their conditions."""
         try:
             self._target = Target(
                 settings.target,
@@ -80,13 +90,16 @@ class Repair:
         schema = self._source.schema(result.name)
         if schema is None:
             return 0
-        if self._settings.two_way:
-            self._wait_for_opposite_task(result.name)
         reader = self._source.reader(schema)
         self._types = None if self._target.server.is_mariadb else JsonTypes(self._source, schema)
         conditions = [*result.added, *result.changed, *result.missing]
         wanted = {condition: self._read(result, reader, condition) for condition in conditions}
-        self._wait(self._source, self._settings.name, lambda: [self._target.stored_position()])
+        if self._settings.two_way:
+            writer = self._target.writer(reader.table, self._settings.selection.target(result.name))
+            where = self._at_target(result, reader, wanted)
+            self._seen = {each: self._target.read_locked(writer, where[each]) for each in wanted}
+            self._wait_for_opposite_tasks(result.name)
+        self._wait_for_task()
         count, colliding = 0, {}
         for condition, rows in wanted.items():
             try:
@@ -101,47 +114,94 @@ class Repair:
         where = self._settings.selection.restricted(result.name, condition)
         return reader.read_where(where) if self._types is None else self._types.read_where(reader, where)
 
-    def _wait_for_opposite_task(self, name: TableName) -> None:
-        """Until it has caught up, a row that differs may be one that was written at the target."""
-        table = self._settings.selection.target(name)
-        server = self._target.server.identity
-        positions = read_positions(self._source.query, table)
-        opposite = [task for task, at in positions.items() if at.server == server]
-        # After a failover of the target, the opposite task names the old server until it has read from the new one.
-        # Until then it looks like a task that reads from a third server, so the message names none.
-        tasks = opposite or [*positions]
-        label = " or ".join(opposite) or f"that copies {table} back"
-        if tasks:
-            with closing(Source(self._settings.target)) as target:
-                # A task that was deleted may have left its position.
-                self._wait(target, label, lambda: map(read_positions(self._source.query, table).get, tasks))
+    def _at_target(self, result: TableResult, reader: TableReader, wanted: Mapping[str, list[Any]]) -> dict[str, str]:
+        """The conditions that find rows at the target, by those of the source."""
+        names = self._settings.selection.column_names(result.name)
+        # The source may find 'a' by 'A', while the target's collation tells them apart.
+        return {
+            each: with_other_names(" OR ".join(dict.fromkeys([each, *map(reader.is_row, rows)])), names)
+            for each, rows in wanted.items()
+        }
 
-    def _wait(self, source: Source, task: str, positions: Callable[[], Iterable[Position | None]]) -> None:
-        """Wait until a task has applied what its source has done up to now."""
-        end = source.position()
-        limit = time.monotonic() + self._patience_s
-        while not any(
-            self._has_reached(source, position, end)
-            for position in filter(None, positions())
+    def _wait_for_task(self) -> None:
+        """Wait until the task has applied what the source has done up to now."""
+        settings, end = self._settings, self._source.position()
+
+        def find_obstacle() -> str | None:
+            position = self._target.stored_position()
             # Corrections are marked with the stored server, and would come back to another one.
-            if not self._settings.two_way or position.server == source.server.identity
-        ):
-            if time.monotonic() >= limit:
-                raise ReplicationError(f"the task {task} has not applied all changes: start it, or solve what stops it")
-            time.sleep(_LOOK_S)
+            if position is None or (settings.two_way and position.server != end.server):
+                return _behind(settings.name)
+            return self._check_position(self._source, settings.source, settings.name, position, end)
 
-    def _has_reached(self, source: Source, position: Position, end: Position) -> bool:
-        if not position.has_gtids:
-            return end.place <= position.place
-        if not position.has(end.gtids, is_mariadb=source.server.is_mariadb):
-            return False
-        # After RESET MASTER, a position in the old log seems to be past the end of the new one.
+        self._wait(find_obstacle)
+
+    def _wait_for_opposite_tasks(self, name: TableName) -> None:
+        """Until they have caught up, a row that differs may be one that was written at the target."""
+        settings, run = self._settings, self._source.query
+        table = settings.selection.target(name)
+        if not read_positions(run, table):
+            tables = map(settings.selection.target, self._source.tables(settings.selection))
+            if any(read_positions(run, each) for each in tables):
+                # The opposite task leaves this table out.
+                return
+            raise ReplicationError(
+                f"no task has begun to copy {table} back to {settings.source}. Save the rows that were written at"
+                f" {settings.target} so far, and start that task; or remove two_way if there is none"
+            )
+        with closing(Source(settings.target)) as target:
+            end = target.position()
+            self._wait(lambda: self._check_opposite_tasks(target, table, end))
+
+    def _check_opposite_tasks(self, target: Source, table: TableName, end: Position) -> str | None:
+        """Why the source may lack what was written to a table of the target before ``end``; None if it has all."""
+        settings, run = self._settings, self._source.query
+        opposite = {task: at for task, at in read_positions(run, table).items() if at.server == end.server}
+        if not opposite:
+            # After a failover of the target, the opposite task names the old server until it has read from the new one.
+            # Until then it looks like a task that reads from a third server, so the message names none.
+            return _behind(f"that copies {table} back")
+        copying = read_copying_tasks(run, table)
+        # Each of them counts: one that has caught up may put the rows into another table.
+        for task, position in opposite.items():
+            obstacle = self._check_position(target, settings.target, task, position, end)
+            if obstacle is not None:
+                return (
+                    f"{obstacle}. If {task} is gone for good, delete its row in {OWN_DATABASE}.tasks at"
+                    f" {settings.source}"
+                )
+            if task in copying:
+                return f"the task {task} has not completed its snapshot of {table}: repair when it has"
+        return None
+
+    def _check_position(
+        self, source: Source, address: Address, task: str, position: Position, end: Position
+    ) -> str | None:
+        """Why a task may not have applied all that its source has done before ``end``; None if it has."""
+        is_mariadb = source.server.is_mariadb
+        has_reached = (
+            position.has(end.gtids, is_mariadb=is_mariadb) if position.has_gtids else end.place <= position.place
+        )
+        if not has_reached or position.gap:
+            return _behind(task)
+        # With the number of a task, the server would end that task's connection.
+        replica_id = replace(self._settings, name=f"repair of {self._settings.name}", server_id=None).replica_id
+        # After RESET MASTER, a position in the old log seems to be at the end of the new one, or past it.
         try:
+            identify_log(source, address, position, replica_id)
             check_domains(source, self._settings.selection, position, lambda: False, is_same_server=True)
             source.check_log(position)
-        except DivergedError:
-            return False
-        return True
+        except ReplicationError as error:
+            return f"the task {task} has not applied all changes of {address}, because {error}"
+        return None
+
+    def _wait(self, find_obstacle: Callable[[], str | None]) -> None:
+        """Raises ReplicationError with the last obstacle if there still is one when the patience ends."""
+        limit = time.monotonic() + self._patience_s
+        while (obstacle := find_obstacle()) is not None:
+            if time.monotonic() >= limit:
+                raise ReplicationError(obstacle)
+            time.sleep(_LOOK_S)
 
     def _correct_rows(self, result: TableResult, reader: TableReader, wanted: Mapping[str, list[Any]]) -> int:
         for attempt in range(_ATTEMPTS):
@@ -160,15 +220,13 @@ class Repair:
         name = self._settings.selection.target(result.name)
         writer = target.writer(reader.table, name)
         target.begin_rows()
-        names = self._settings.selection.column_names(result.name)
-        # The source may find 'a' by 'A', while the target's collation tells them apart.
-        where = {
-            each: with_other_names(" OR ".join(dict.fromkeys([each, *map(reader.is_row, rows)])), names)
-            for each, rows in wanted.items()
-        }
+        where = self._at_target(result, reader, wanted)
         current = {each: target.read_locked(writer, where[each]) for each in wanted}
         # From here on the task cannot change the rows. What the source does to them later comes after this.
         due = [each for each, rows in wanted.items() if self._read(result, reader, each) == rows]
+        if self._settings.two_way:
+            # What was written at the target meanwhile may be on its way to the source.
+            due = [each for each in due if current[each] == self._seen[each]]
         # MySQL leaves out an UPDATE of JSON to an equal value, such as from 1.5 to 1.50.
         has_json = self._types is not None and bool(self._types.columns)
         # If only generated columns differ, MariaDB leaves out the UPDATE, and does not store their new values.

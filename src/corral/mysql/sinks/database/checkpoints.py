@@ -108,10 +108,26 @@ def read_positions(run: Callable[[str], Any], table: TableName) -> dict[str, Pos
     # A task that is behind has yet to learn of new tables.
     selections = _select(run, f"SELECT task, patterns FROM {_SELECTIONS}")
     tasks.update(task for task, patterns in selections if selection_of(json.loads(patterns)).has(table))
-    rows = _select(run, f"SELECT name, position FROM {_TASKS} WHERE position IS NOT NULL")
     # Older versions have stored no selection, so their tasks may copy any table.
-    tasks = tasks or {name for name, _ in rows} - {task for task, _ in selections}
-    return {name.decode(): Position.from_json(position) for name, position in rows if name in tasks}
+    others = {task.decode() for task, _ in selections if task not in tasks}
+    return {name: position for name, position in _read_all_positions(run).items() if name not in others}
+
+
+def read_copying_tasks(run: Callable[[str], Any], table: TableName) -> set[str]:
+    """The tasks that have not completed their snapshot of a table of their source."""
+    where = "source_schema = {} AND source_table = {} AND state <> {}"
+    where = where.format(*map(text_literal, (*table, Phase.DONE.value)))
+    return {task.decode() for (task,) in _select(run, f"SELECT task FROM {_COPIES} WHERE {where}")}
+
+
+def _read_all_positions(run: Callable[[str], Any]) -> dict[str, Position]:
+    # In one statement, so that the identity is that of the position's file.
+    rows = _select(run, f"SELECT name, position, identity FROM {_TASKS} LEFT JOIN {_BINLOGS} ON task = name")
+    return {
+        name.decode(): Position.from_json(position).with_file_identity((identity or b"").decode())
+        for name, position, identity in rows or _select(run, f"SELECT name, position, NULL FROM {_TASKS}")
+        if position
+    }
 
 
 def selection_of(patterns: list[list[str]]) -> Selection:
@@ -134,6 +150,7 @@ class CheckpointStore:
     """The rows of one task in the target. Each runner has a number, and only the last one may write."""
 
     def __init__(self, task: str) -> None:
+        self._name = task
         self._task = text_literal(task)
         self._lock = f"'corral {hashlib.sha256(task.encode()).hexdigest()[:40]}'"
         self._has_locks = True
@@ -213,8 +230,7 @@ class CheckpointStore:
 
     def read_position(self, connection: Connection[Any]) -> Position | None:
         """What the last commit has stored; None before the first start."""
-        rows = query(connection, f"SELECT position FROM {_TASKS} WHERE name = {self._task}")
-        return Position.from_json(rows[0][0]) if rows and rows[0][0] else None
+        return _read_all_positions(partial(query, connection)).get(self._name)
 
     def read_patterns(self, connection: Connection[Any]) -> list[list[str]] | None:
         """Which tables and columns the last run has followed; None if it has not told."""

@@ -479,6 +479,11 @@ def test_a_filter_on_a_uuid_whose_table_the_source_has_renamed(shop: Shop) -> No
     with task:
         task.catch_up()
     assert shop.at_target("SELECT k FROM @@.t2") == ((wanted,),)
+    # Another table has taken the name, and has another type.
+    shop.run("DELETE FROM t2", "RENAME TABLE t2 TO t3", "CREATE TABLE t2 (k BINARY(16) PRIMARY KEY)")
+    with task:
+        task.catch_up()
+    assert shop.at_target("SELECT k FROM @@.t3") == ()
 
 
 def test_a_repair_exchanges_unique_values(shop: Shop) -> None:

@@ -467,6 +467,58 @@ def test_the_key_of_a_uuid_does_not_depend_on_later_ddl(source: Database) -> Non
         assert causes.keys() == {f"p.ahead.{name}" for name in kinds.keys() - {"dropped", "same"}}
 
 
+def test_a_filter_takes_the_type_that_a_column_had_at_its_rows(source: Database) -> None:
+    values = {"UUID": (TEXT, TEXT.replace("6c", "7c")), "INET6": ("1::", "2::"), "INET4": ("192.0.2.0", "192.0.2.1")}
+    changes = {
+        "moved": ("RENAME TABLE {0} TO {0}_1", "ALTER TABLE {0}_1 ADD n INT, RENAME TO {0}_2"),
+        "relabelled": ("ALTER TABLE {0} RENAME COLUMN k TO j",),
+        "replaced": ("RENAME TABLE {0} TO {0}_old", "CREATE TABLE {0} (id INT PRIMARY KEY, k BINARY(16))"),
+        "restated": ("ALTER TABLE {0} MODIFY k {1} NOT NULL",),
+    }
+    cases = {f"{how}_{kind.lower()}": (kind, later) for how, later in changes.items() for kind in values}
+    cases["dropped_uuid"] = "UUID", ("DROP TABLE {0}",)
+    cases["narrowed_uuid"] = "UUID", ("ALTER TABLE {0} DROP k",)
+    cases["converted_uuid"] = "UUID", ("ALTER TABLE {0} MODIFY k BINARY(16)",)
+    with Broker(num_partitions=1) as broker:
+        tables = [f"CREATE TABLE {name} (id INT PRIMARY KEY, k {kind})" for name, (kind, _) in cases.items()]
+        tables += [f"INSERT INTO {name} VALUES (0, '{values[kind][0]}')" for name, (kind, _) in cases.items()]
+        task = uuid_task(source, broker, "typed", *tables)
+        where = {f"typed.{name}": f"k = '{values[kind][0]}'" for name, (kind, _) in cases.items()}
+        task.settings = replace(task.settings, selection=Selection(("typed",), where=where))
+        run_after(task, broker)
+        backlog = []
+        for name, (kind, later) in cases.items():
+            backlog.append("INSERT INTO {} VALUES (1, '{}'), (2, '{}')".format(name, *values[kind]))
+            backlog += [each.format(name, kind) for each in later]
+        run_after(task, broker, *backlog)
+        assert {name: key_values(broker, f"p.typed.{name}") for name in cases} == {name: [0, 1] for name in cases}
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "wrong", "right", "message"),
+    [
+        ("INET6", "1::", "k = '1::'", "CAST(k AS INET6) = '1::'", "CAST(k AS INET6)"),
+        ("ENUM('a', 'b')", "a", "k = 1", "k = 'a'", "compare it with text"),
+    ],
+)
+def test_a_filter_stops_if_the_type_of_a_dropped_column_decides(
+    source: Database, kind: str, value: str, wrong: str, right: str, message: str
+) -> None:
+    name = f"lost_{kind[:5].strip('(').lower()}"
+    with Broker(num_partitions=1) as broker:
+        task = uuid_task(source, broker, name)
+        task.settings = replace(task.settings, selection=Selection((name,), where={f"{name}.t*": wrong}))
+        run_after(task, broker)
+        table = f"CREATE TABLE {name}.t (id INT PRIMARY KEY, k {kind})"
+        source.run(table, f"INSERT INTO {name}.t VALUES (1, '{value}'), (2, NULL)", f"DROP TABLE {name}.t")
+        with task:
+            wait_until(lambda: task.error, limit_s=LIMIT_S)
+        assert message in str(task.error)
+        task.settings = replace(task.settings, selection=Selection((name,), where={f"{name}.t*": right}))
+        run_after(task, broker)
+        assert key_values(broker, f"p.{name}.t") == [1]
+
+
 def test_a_uuid_that_began_as_bytes_stays_so(
     source: Database, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -23,9 +23,11 @@ from corral.mysql.source.start_position import read_position
 from tests.support.interop.databases import Database
 from tests.support.interop.peers import LOOPBACK
 from tests.support.interop.replicated import LIMIT_S, Memory, Task
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+    from pathlib import Path
 
     from corral.mysql.schema.selection import TableName
     from corral.mysql.source.snapshot import TableState
@@ -131,6 +133,34 @@ def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
 def source(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Database]:
     with Database("mysql-8.0", tmp_path_factory.mktemp("webhook") / "s", 7) as database:
         yield database
+
+
+def test_a_filter_on_a_uuid_that_the_source_has_lost(tmp_path: Path) -> None:
+    wanted, other = (f"123e4567-e89b-12d3-a456-42665544000{digit}" for digit in "01")
+    with Database("mariadb", tmp_path / "s", 7) as source, receiving() as receiver:
+        source.run("CREATE DATABASE d", "USE d", "CREATE TABLE t (id INT PRIMARY KEY, k UUID)", "CREATE TABLE u LIKE t")
+        source.run("CREATE TABLE d.marks (id INT PRIMARY KEY)")
+        task = Task(source, source, "search")
+        task.notes = Memory()
+
+        def choose(condition: str) -> None:
+            selection = Selection(("d",), where={"d.t": f"k = '{wanted}'", "d.u": condition})
+            webhook = Webhook(receiver.url, {"Authorization": "Bearer secret"})
+            task.settings = replace(task.settings, selection=selection, webhook=webhook)
+
+        choose(f"k = '{wanted}'")
+        with task:
+            until(lambda: task.status is not None and not task.status.tables_left, task)
+        rows = f"VALUES (1, '{wanted}'), (2, '{other}')"
+        source.run("USE d", f"INSERT INTO t {rows}", "RENAME TABLE t TO t2", f"INSERT INTO u {rows}", "DROP TABLE u")
+        source.run("INSERT INTO d.marks VALUES (1)")
+        with task:
+            wait_until(lambda: task.error or "d.marks" in receiver.rows, limit_s=LIMIT_S)
+        assert "CAST(k AS UUID)" in str(task.error)
+        choose(f"CAST(k AS UUID) = '{wanted}'")
+        with task:
+            until(lambda: "d.marks" in receiver.rows, task)
+        assert {name: list(rows) for name, rows in receiver.rows.items()} == {"d.t": [1], "d.u": [1], "d.marks": [1]}
 
 
 def test_each_change_comes_once(source: Database) -> None:

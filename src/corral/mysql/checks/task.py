@@ -37,7 +37,7 @@ from corral.mysql.source.row_filter import RowFilter
 from corral.mysql.source.start_position import read_position, resolve_position
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Collection, Iterator
 
     from corral.mysql.schema.selection import Selection, TableName
     from corral.mysql.servers import Address
@@ -222,14 +222,18 @@ def _check_tables(settings: TaskSettings, source: Source, connection: Any, names
         )
 
 
-def check_filters(settings: TaskSettings, source: Source, names: list[TableName]) -> Iterator[Finding]:
-    """Whether each condition of ``where`` has tables, and works for them."""
+def check_filters(
+    settings: TaskSettings, source: Source, names: list[TableName], earlier: Collection[str] = ()
+) -> Iterator[Finding]:
+    """Whether each condition of ``where`` has tables, and works for them.
+
+    The tables of ``earlier`` patterns may be gone from the source, and still have rows in its binlog.
+    """
     selection = settings.selection
     for pattern, condition in selection.where.items() if names else ():
         if not any(map(replace(selection, where={pattern: condition}).condition, names)):
-            yield Finding(
-                is_plain(pattern), f"where: {pattern} matches no table that is copied", "correct where or include"
-            )
+            is_mistake = is_plain(pattern) and pattern not in earlier
+            yield Finding(is_mistake, f"where: {pattern} matches no table that is copied", "correct where or include")
     for name in filter(selection.condition, names):
         if (schema := source.cached_schema(name)) is not None:
             reader, condition = source.reader(schema, with_generated=settings.writes_records), selection.condition(name)

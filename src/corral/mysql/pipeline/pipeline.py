@@ -24,6 +24,7 @@ from corral.mysql.source.divergence import check_domains, has_logged
 from corral.mysql.source.history import without_history
 from corral.mysql.source.log_identity import NOT_IN_LOG, has_logged_through, identify_log, is_same_server
 from corral.mysql.source.logged_statements import LoggedStatements
+from corral.mysql.source.logged_types import LoggedTypes
 from corral.mysql.source.row_filter import RowFilter
 from corral.mysql.source.snapshot import RENAMING_S, Phase, TableState
 from corral.mysql.source.start_position import read_position, resolve_position
@@ -34,7 +35,6 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.events import Batch, Event, Transaction
     from corral.mysql.binlog.positions import Position
     from corral.mysql.binlog.tables import Table
-    from corral.mysql.schema.tables import TableColumn
     from corral.mysql.sinks.base import Sink, SinkContext
     from corral.mysql.source.snapshot import SnapshotStep
 
@@ -87,6 +87,7 @@ class Pipeline:
         stored = sink.checkpoint
         self._condition = cache(settings.selection.condition)
         self._filters: dict[TableName, RowFilter] = {}
+        self._types = LoggedTypes(source, sink.column_type, self.reporter.tick)
         self._where = settings.selection.where if stored.position is None else stored.where
         """The filters that the rows of the sink have passed."""
         if self._where != settings.selection.where and settings.first_copy:
@@ -306,16 +307,16 @@ class Pipeline:
 
     def _filter(self, name: TableName, table: Table) -> RowFilter:
         if name not in self._filters or self._filters[name].table is not table:
-            schema, labels = self._sink.schema(name), self._settings.selection.column_names(name)
-
-            def copied(column: str) -> TableColumn | None:
-                return None if schema is None else schema.column(labels.get(column.lower(), column))
-
-            self._filters[name] = RowFilter(self._source, name, table, self._condition(name), copied)
+            condition = self._condition(name)
+            types = self._types.find(name, table, condition, self._tracker.position)
+            self._filters[name] = RowFilter(self._source, name, table, condition, types)
         return self._filters[name]
 
     def _apply_statement(self, event: Query) -> None:
         statement = self._statements.read(event, self._tracker.position)
+        for name in statement.tables if statement is not None else ():
+            # The binlog describes a table as before if only BINARY(16) and UUID have changed places.
+            self._filters.pop(name, None)
         if statement is not None and self._skips:
             self._skip(statement.text, statement.tables)
         elif statement is not None:

@@ -196,7 +196,8 @@ class Replication:
             else:
                 raise_for_errors(check_new_names(settings, source, sink.checkpoint.patterns))
             if sink.checkpoint.where != settings.selection.where:
-                raise_for_errors(check_filters(settings, source, source.tables(settings.selection)))
+                tables = source.tables(settings.selection)
+                raise_for_errors(check_filters(settings, source, tables, sink.checkpoint.where))
         pipeline = Pipeline(context, sink, self._add_bytes, self._start, self._snapshots, skips=self._skips)
         stream = Stream(settings.source, pipeline.read_from, settings.replica_id, sink.describe)
         self._follow(opened, source, stream, pipeline)

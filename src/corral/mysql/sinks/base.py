@@ -138,6 +138,10 @@ class Sink(ABC):
     def schema(self, name: TableName) -> TableSchema | None:
         """The best known definition of a table at the current position."""
 
+    def column_type(self, name: TableName, column: str) -> str | None:
+        """The type that the sink itself has for a column at the current position, as in a definition."""
+        return None
+
     @abstractmethod
     def write_rows(self, event: Rows, name: TableName, transaction: Transaction) -> None:
         """Take changed rows."""

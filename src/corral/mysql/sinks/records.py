@@ -142,6 +142,9 @@ class RecordSink(Sink):
         # Only MariaDB has columns and rows that must be left out.
         return self._source.cached_schema(name) if self._source.server.is_mariadb else None
 
+    def column_type(self, name: TableName, column: str) -> str | None:
+        return "uuid" if self._uuids is not None and self._uuids.has(name, column) else None
+
     def follow_cascades(self, event: Rows, name: TableName) -> None:
         children = list(filter(self._selection.has, unlogged_effects(self._source, self._selection, event, name)))
         for child in children:

@@ -64,6 +64,10 @@ class UuidColumns:
         for name, columns in found.items():
             self._set(name, columns | self._known.get(name, {}))
 
+    def has(self, name: TableName, column: str) -> bool:
+        """Whether a column is known to be a UUID."""
+        return self._known.get(name, {}).get(column.lower(), False)
+
     def mark(self, table: Table, name: TableName) -> Table:
         """A table of the binlog or of the snapshot, with the types that its records have."""
         alike = {str(column.name).lower(): column for column in table.columns if _has_16_bytes(column)}

@@ -11,6 +11,7 @@ import pymysql
 from pymysql.converters import escape_string
 
 from corral.mysql.schema.changes import Action, parse_statement
+from corral.mysql.schema.column_clauses import alter_clauses, column_changes
 from corral.mysql.schema.statement_tokens import ANSI_QUOTES
 
 if TYPE_CHECKING:
@@ -27,6 +28,7 @@ _CANNOT_SHOW: Final = 1220
 """As for an event above max_allowed_packet."""
 _OF_KEYS: Final = re.compile(rb"\b(?:REFERENCES|RENAME|CHANGE)\b", re.IGNORECASE)
 _OF_TABLES: Final = re.compile(rb"\b(?:CREATE|DROP|RENAME|CONVERT)\b", re.IGNORECASE)
+_OF_COLUMNS: Final = re.compile(rb"\b(?:CREATE|DROP|RENAME|ALTER)\b", re.IGNORECASE)
 _SHOWN: Final = re.compile(r"(?:use ([`\"]?)(.*?)\1; )?(?:set [@\w]+=\d(?:, [@\w]+=\d)*; )?(.*)", re.DOTALL)
 """Before a statement, servers show its database, and MariaDB also settings such as foreign_key_checks=0."""
 
@@ -72,17 +74,39 @@ class LaterTables:
         return self._log.statements
 
 
+class LaterColumns:
+    """Tells which of the source's columns is the one that the log has at a position."""
+
+    def __init__(self, source: Source, tick: Callable[[], None]) -> None:
+        self._log = _ReadAhead(source, _OF_COLUMNS, tick)
+
+    def follow(self, name: TableName, column: str, position: Position) -> tuple[TableName, str] | None:
+        """Its table and name at the end of the log; None if it may have been dropped or defined again."""
+        is_lost = self._log.finds(
+            lambda found: _follow(found, name, column) is None, position, f"{name}.{column}", if_unknown=True
+        )
+        return None if is_lost else _follow(self._log.statements, name, column)
+
+
 class _ReadAhead:
     """Reads ahead in the source's log, each part of it once, for the statements that match a pattern."""
 
-    def __init__(self, source: Source, pattern: re.Pattern[bytes]) -> None:
+    def __init__(self, source: Source, pattern: re.Pattern[bytes], tick: Callable[[], None] = lambda: None) -> None:
+        self._tick = tick
         self._source = source
         self._pattern = pattern
         self._read_to = 0, 0
         self.statements: list[Statement] = []
         self._places: list[tuple[int, int]] = []
 
-    def finds(self, is_enough: Callable[[list[Statement]], bool], position: Position, subject: str) -> bool:
+    def finds(
+        self,
+        is_enough: Callable[[list[Statement]], bool],
+        position: Position,
+        subject: str,
+        *,
+        if_unknown: bool = False,
+    ) -> bool:
         """Whether the statements from a position on pass a test. It reads no further than it must."""
         passed = bisect_left(self._places, position.place)
         del self.statements[:passed], self._places[:passed]
@@ -92,7 +116,7 @@ class _ReadAhead:
             if error.args[0] != _CANNOT_SHOW:
                 raise
             log.warning("whether the log changes %s later is unknown: %s", subject, error.args[1])
-            return False
+            return if_unknown
 
     def _read(self, position: Position) -> Iterator[None]:
         """Yields whenever it has found more statements."""
@@ -101,6 +125,7 @@ class _ReadAhead:
             number = int(file.rpartition(".")[2])
             self._read_to = max(self._read_to, (number, 4))
             while self._read_to < (number, size):
+                self._tick()
                 where = f"IN '{escape_string(file)}' FROM {self._read_to[1]}"
                 rows = self._source.query(f"SHOW BINLOG EVENTS {where} LIMIT {_EVENTS_PER_QUERY}")
                 # From MariaDB 11.4 on, the end of an event within a transaction is 0. Then it is read again.
@@ -132,6 +157,22 @@ class _ReadAhead:
             statement.action = Action.UNKNOWN
         if statement.action not in (Action.DATA, Action.OTHER):
             yield statement
+
+
+def _follow(statements: list[Statement], name: TableName, column: str) -> tuple[TableName, str] | None:
+    for statement in statements:
+        is_replaced = statement.action is Action.CREATE_TABLE and name in statement.tables
+        is_dropped = name not in statement.moves and _may_remove(statement, name)
+        if is_replaced or is_dropped or statement.action is Action.UNKNOWN:
+            return None
+        if statement.action is Action.ALTER_TABLE and statement.tables[0] == name:
+            changes = (change for clause in alter_clauses(statement) for change in column_changes(clause))
+            if own := next((each for each in changes if (each.old or "").lower() == column.lower()), None):
+                if own.definition or own.new is None:
+                    return None
+                column = own.new
+        name = statement.moves.get(name, name)
+    return name, column
 
 
 def _may_create(statement: Statement, name: TableName) -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from contextlib import contextmanager
 from functools import partial
-from itertools import accumulate
+from itertools import accumulate, product
 from typing import TYPE_CHECKING, Any, Final
 
 import pymysql
@@ -22,18 +22,18 @@ from corral.mysql.findings import raise_for_errors
 from corral.mysql.schema.json_expressions import JsonWriter
 from corral.mysql.schema.literals import literal_writer
 from corral.mysql.schema.statement_tokens import names_in, read_tokens
+from corral.mysql.schema.tables import TableColumn, TableSchema
 from corral.mysql.servers import quoted, text_literal
 from corral.mysql.source.filter_types import check_column_uses
 from corral.mysql.source.json_types import JsonTypes
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from corral.mysql.binlog.events import Rows
     from corral.mysql.binlog.rows import Row
     from corral.mysql.binlog.tables import Column, Table
     from corral.mysql.schema.selection import TableName
-    from corral.mysql.schema.tables import TableColumn
     from corral.mysql.source.database import Source, TableReader
 
 _UNSTABLE_WORDS: Final = frozenset(
@@ -77,23 +77,42 @@ class RowFilter:
         name: TableName,
         table: Table,
         condition: str,
-        copied: Callable[[str], TableColumn | None] = lambda _: None,
+        types: Mapping[str, Sequence[str]] | None = None,
     ) -> None:
-        """``copied`` gives a column as the sink has it, for one that the source has lost. Raises ReplicationError."""
-        schema = source.cached_schema(name)
-        if schema is not None and (refusal := check_column_uses(condition, schema)):
+        """``types`` is from :meth:`LoggedTypes.find`. Raises ReplicationError."""
+        if refusal := check_column_uses(condition, _with_lost_columns(source.cached_schema(name), name, table)):
             raise_for_errors([refusal])
         self.table = table
         self._source = source
         self._name = name
         self._condition = condition
-        self._copied = copied
+        self._doubtful = {column: each for column, each in (types or {}).items() if len(each) > 1}
+        self._types = {column: each[0] for column, each in (types or {}).items()}
         used = names_in(condition)
         self._indexes = [index for index, column in enumerate(table.columns) if str(column.name).lower() in used]
         self._writers = [self._writer(table.columns[index]) for index in self._indexes]
         self._labels = [f" AS {quoted(str(table.columns[index].name))}".encode() for index in self._indexes]
         self._documents = [at for at, index in enumerate(self._indexes) if table.columns[index].kind is Kind.JSON]
         self._known: dict[Row, bool] = {}
+        self._readings = self._list_readings() if self._doubtful else []
+        """If types are unknown: a filter for each choice of them."""
+
+    def _list_readings(self) -> list[RowFilter]:
+        readings, errors = [], []
+        for choice in product(*self._doubtful.values()):
+            types = self._types | dict(zip(self._doubtful, choice, strict=True))
+            chosen = {column: [each] for column, each in types.items()}
+            reading = RowFilter(self._source, self._name, self.table, self._condition, chosen)
+            try:
+                reading.select([(None,) * len(self.table.columns)])
+            except ReplicationError as error:
+                # The source lacks this type, or refuses the condition for it.
+                errors.append(error)
+            else:
+                readings.append(reading)
+        if not readings:
+            raise errors[-1]
+        return readings
 
     def select(self, rows: Sequence[Row]) -> list[Row]:
         """The rows that fulfil the condition. Raises ReplicationError."""
@@ -140,6 +159,22 @@ class RowFilter:
             raise ReplicationError(f"where: {self._condition} fails for {self._name}: {error.args[-1]}") from error
 
     def _test(self, rows: Sequence[Row]) -> list[bool]:
+        if not self._readings:
+            return self._evaluate(rows)
+        first, *others = (reading._evaluate(rows) for reading in self._readings)
+        if any(other != first for other in others):
+            columns = ", ".join(self._doubtful)
+            casts = " or ".join(
+                f"CAST({column} AS {each.upper()})" for column, types in self._doubtful.items() for each in types
+            )
+            raise ReplicationError(
+                f"where: {self._condition} depends on the type of {columns} in {self._name}. The binlog does not tell"
+                " it, and the source may have dropped or changed the column since: name the type that it had in the"
+                f" condition, as {casts}, and start the task again"
+            )
+        return first
+
+    def _evaluate(self, rows: Sequence[Row]) -> list[bool]:
         keys = [tuple([row[index] for index in self._indexes]) for row in rows]
         if self._documents:
             # A date is not the string that has the same text.
@@ -208,18 +243,23 @@ class RowFilter:
         source, is_string = self._source, column.kind is Kind.STRING
         schema = source.cached_schema(self._name)
         current = None if schema is None else schema.column(str(column.name))
-        typed = current or self._copied(str(column.name))
-        if is_string and typed is not None and typed.binary_size is not None:
-            # The log has UUID, INET4 and INET6 as bytes, and conditions compare them with text.
-            write, type_ = literal_writer(Kind.STRING, None), typed.data_type.encode()
-            return lambda value: b"CAST(%s AS %s)" % (write(value), type_)
+        type_ = self._types.get(str(column.name))
+        if not self.table.body and current is not None and current.binary_size is not None:
+            type_ = current.data_type
+        if type_ is not None and not type_.startswith("binary"):
+            # Rows have UUID, INET4 and INET6 as bytes, and conditions compare them with text.
+            write, cast = literal_writer(Kind.STRING, None), type_.encode()
+            return lambda value: b"CAST(%s AS %s)" % (write(value), cast)
         if self.table.body and column.collation is not None and (is_string or column.members is not None):
             collation, charset = source.collations[column.collation]
             members = list(map(source.decoder(column.collation), column.members or ()))
         else:
             # The snapshot, or a log without binlog_row_metadata=FULL.
-            if current is None:
-                raise ReplicationError(f"where: the source has no column {column.name} in {self._name}: change where")
+            if current is None or current.binary_size is not None:
+                raise ReplicationError(
+                    f"where: the source has dropped or changed {self._name}.{column.name}, and the binlog lacks its"
+                    " type: change where, and set binlog_row_metadata=FULL"
+                )
             collation, charset = current.collation or "binary", current.charset or "binary"
             members = [] if is_string else [each.decode() for each in source.members(self._name, current)]
         collate = f" COLLATE {quoted(collation)}"
@@ -235,3 +275,16 @@ class RowFilter:
             return f"CONVERT({text_literal(text)} USING {charset}){collate}".encode()
 
         return write_members
+
+
+def _with_lost_columns(schema: TableSchema | None, name: TableName, table: Table) -> TableSchema:
+    """The source's table, and the columns of the rows that it no longer has with their kind."""
+    columns = list(schema.columns) if schema else []
+    present = {(each.name, each.kind) for each in columns}
+    for column in table.columns:
+        if (column.name, column.kind) not in present:
+            members = ",".join(f"'{each.decode(errors='replace')}'" for each in column.members or ())
+            kind = column.kind
+            full_type = f"{kind.value}({members})" if members else kind.value
+            columns.append(TableColumn(str(column.name), kind.value, kind, False, None, False, False, True, full_type))
+    return TableSchema(name, tuple(columns), ())

@@ -154,6 +154,13 @@ class DatabaseSink(Sink):
     def schema(self, name: TableName) -> TableSchema | None:
         return self._target.schema(self._target_name(name))
 
+    def column_type(self, name: TableName, column: str) -> str | None:
+        schema = self.schema(name)
+        found = (
+            None if schema is None else schema.column(self._selection.column_names(name).get(column.lower(), column))
+        )
+        return None if found is None else found.full_type
+
     def write_rows(self, event: Rows, name: TableName, transaction: Transaction) -> None:
         target = self._target_name(name)
         self._target.refuse_triggers(target, self._is_copy)

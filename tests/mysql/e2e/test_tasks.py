@@ -5,24 +5,25 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
+from queue import Empty, SimpleQueue
 from typing import Any
 
 import pytest
 from click.testing import CliRunner
 
 from corral import client
-from corral.cli.replicator import tasks
+from corral.cli.replicator import task_outcome, tasks
 from corral.mysql.errors import UnreachableError
 from corral.mysql.tasks import core, runner
-from corral.mysql.tasks.registry import Registry, UnknownTaskError
+from corral.mysql.tasks.registry import Registry, Task, UnknownTaskError
 from corral.mysql.tasks.runner import HopelessError
 from corral.mysql.tasks.secrets import HIDDEN, Vault
 from corral.mysql.tasks.states import State
 from corral.system.settings.errors import ConfigError
 from corral.testing import Server
-from tests.support.zookeeper.scripted_replication import PATIENCE_S, SETTINGS, Scene
+from tests.support.zookeeper.scripted_replication import PATIENCE_S, SETTINGS, Run, Scene, Status
 
 
 def play(server: Server, key_file: Path, scenario: Callable[[Scene], Awaitable[None]]) -> None:
@@ -159,6 +160,64 @@ def test_a_task_that_cannot_succeed_waits_for_a_person(server: Server, tmp_path:
         scene.copying.fault = None
         await scene.registry.start("shop")
         await scene.until("shop", lambda task: task.state is State.RUNNING)
+
+    play(server, tmp_path / "key", scenario)
+
+
+def test_a_command_waits_for_the_outcome(server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    script: list[tuple[State, Status | Exception]] = []
+    """What the run does next, as soon as the command has seen it in a state."""
+    steps: SimpleQueue[Status | Exception] = SimpleQueue()
+    get = Registry.get
+
+    async def look(registry: Registry, name: str) -> Task:
+        task = await get(registry, name)
+        is_taken = task.report.request == task.control.number > asked
+        if script and is_taken and task.state is script[0][0]:
+            steps.put(script.pop(0)[1])
+        return task
+
+    def run(self: Run) -> None:
+        while not self.stopped.is_set():
+            with suppress(Empty):
+                if isinstance(step := steps.get(timeout=0.02), Exception):
+                    raise step
+                self.report(step)
+
+    asked = 0
+    monkeypatch.setattr(Registry, "get", look)
+    monkeypatch.setattr(Run, "run", run)
+    monkeypatch.setattr(task_outcome, "_PATIENCE_S", PATIENCE_S)
+
+    async def scenario(scene: Scene) -> None:
+        async def command(words: str, *then: tuple[State, Status | Exception]) -> tuple[int, str]:
+            nonlocal asked
+            asked = (await scene.registry.get("shop")).control.number
+            script[:] = then
+            arguments = [*words.split(), "--zookeeper", server.address]
+            result = await asyncio.to_thread(CliRunner().invoke, tasks.task, arguments)
+            assert not script
+            return result.exit_code, result.output.partition(": see")[0]
+
+        await scene.registry.create("shop", SETTINGS)
+        no_worker = "shop: no worker\nNo process runs it: start one with `corral replicator core`.\n"
+        assert await command("start shop") == (0, no_worker)
+        await scene.start("one")
+        await scene.until("shop", lambda task: task.report.worker == "one")
+        failure, failed = HopelessError("a row is missing"), (1, "shop: failed: a row is missing\n")
+        begun = State.STARTING, Status("1")
+        assert await command("start shop", (State.STARTING, failure)) == failed
+        assert (
+            await command("skip shop --yes", (State.STARTING, Status("1", lag_s=0)), (State.RUNNING, failure)) == failed
+        )
+        monkeypatch.setattr(task_outcome, "_STEADY_MS", 0)
+        assert await command("start shop", begun, (State.RUNNING, Status("2"))) == (0, "shop: running\n")
+        retrying = "shop: retrying: away\nIt does not copy yet, and keeps trying"
+        assert await command("start shop", (State.STARTING, UnreachableError("away"))) == (0, retrying)
+        assert await command("pause shop") == await command("rewind shop 7 --yes") == (0, "shop: paused\n")
+        monkeypatch.setattr(task_outcome, "_PATIENCE_S", 0)
+        status, output = await command("start shop")
+        assert (status, "yet" in output) == (0, True)
 
     play(server, tmp_path / "key", scenario)
 

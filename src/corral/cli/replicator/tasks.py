@@ -19,6 +19,7 @@ from corral.cli.output import print_json, print_rows, report_errors
 from corral.cli.replicator.processes import service_options
 from corral.cli.replicator.service import explained
 from corral.cli.replicator.task_changes import change_task
+from corral.cli.replicator.task_outcome import Outcome, wait_for_outcome
 from corral.cli.replicator.tasks_file import read_tasks
 from corral.cli.replicator.verify import comparison_options, verify_task
 from corral.mysql.settings import read_task
@@ -37,7 +38,6 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _PATIENCE_S = 10.0
-_LOOK_S = 0.2
 _name_argument = click.argument("name")
 
 
@@ -165,39 +165,40 @@ def create(file: Path, group: str | None, zookeeper: Service, key_file: Path) ->
     _with_registry(zookeeper, work, key_file)
 
 
-def _ask(name: str, zookeeper: Service, ask: Callable[[Registry], Awaitable[object]], *wanted: State) -> None:
-    """Ask for something, and wait a while until the worker has done it. Exits with 1 if the task then fails."""
+def _ask(name: str, zookeeper: Service, ask: Callable[[Registry], Awaitable[object]]) -> None:
+    """Ask for something, and wait a while for the outcome. Exits with 1 if the task should run, and has failed."""
 
-    async def work(registry: Registry) -> Task:
+    async def work(registry: Registry) -> Outcome:
+        before = await registry.get(name)
         await ask(registry)
-        deadline_s = time.monotonic() + _PATIENCE_S
-        while True:
-            found = await registry.get(name)
-            if not found.workers or (found.report.request >= found.control.number and found.state in wanted):
-                return found
-            if time.monotonic() > deadline_s:
-                click.echo(f"{name}: asked for; its worker has not done it yet", err=True)
-                return found
-            await asyncio.sleep(_LOOK_S)
+        return await wait_for_outcome(registry, before)
 
-    found = _with_registry(zookeeper, work)
-    reason = f": {found.report.reason}" if found.state is State.FAILED else ""
-    click.echo(f"{name}: {found.state.value}{reason}")
-    if found.control.wanted is Wanted.RUNNING and not found.workers:
+    found, is_known = _with_registry(zookeeper, work)
+    state, should_run = found.state, found.control.wanted is Wanted.RUNNING
+    reason = f": {found.report.reason}" if state in (State.FAILED, State.RETRYING) else ""
+    click.echo(f"{name}: {state.value}{reason}")
+    look = f"see `corral replicator task status {name}`."
+    if should_run and not found.workers:
         click.echo("No process runs it: start one with `corral replicator core`.", err=True)
-    if found.state is State.FAILED and State.FAILED in wanted:
+    elif not is_known and found.report.request < found.control.number:
+        click.echo(f"Its worker has not taken the request yet: {look}", err=True)
+    elif state is State.RETRYING:
+        click.echo(f"It does not copy yet, and keeps trying: {look}", err=True)
+    elif not is_known:
+        click.echo(f"It is not known yet whether it works: {look}", err=True)
+    if should_run and state is State.FAILED:
         sys.exit(1)
-
-
-_WORKING = (State.STARTING, State.COPYING, State.RUNNING, State.FAILED, State.RETRYING)
 
 
 @task.command()
 @_name_argument
 @service_options
 def start(name: str, zookeeper: Service, key_file: Path) -> None:
-    """Run a task; one that has failed tries again."""
-    _ask(name, zookeeper, lambda registry: registry.start(name), *_WORKING)
+    """Run a task; one that has failed tries again.
+
+    Waits up to 20 s until it works. The exit status is 1 if it fails.
+    """
+    _ask(name, zookeeper, lambda registry: registry.start(name))
 
 
 @task.command()
@@ -205,7 +206,7 @@ def start(name: str, zookeeper: Service, key_file: Path) -> None:
 @service_options
 def pause(name: str, zookeeper: Service, key_file: Path) -> None:
     """Interrupt a task. Its worker keeps it."""
-    _ask(name, zookeeper, lambda registry: registry.pause(name), State.PAUSED)
+    _ask(name, zookeeper, lambda registry: registry.pause(name))
 
 
 @task.command()
@@ -213,7 +214,7 @@ def pause(name: str, zookeeper: Service, key_file: Path) -> None:
 @service_options
 def stop(name: str, zookeeper: Service, key_file: Path) -> None:
     """Stop a task until it is started again."""
-    _ask(name, zookeeper, lambda registry: registry.stop(name), State.STOPPED)
+    _ask(name, zookeeper, lambda registry: registry.stop(name))
 
 
 @task.command()
@@ -221,7 +222,7 @@ def stop(name: str, zookeeper: Service, key_file: Path) -> None:
 @service_options
 def move(name: str, zookeeper: Service, key_file: Path) -> None:
     """Let the next worker take a task over."""
-    _ask(name, zookeeper, lambda registry: registry.move(name), *_WORKING)
+    _ask(name, zookeeper, lambda registry: registry.move(name))
 
 
 @task.command()
@@ -233,7 +234,7 @@ def rewind(name: str, position: str, yes: bool, zookeeper: Service, key_file: Pa
     """Continue a task from another POSITION: a set of GTIDs, or FILE:OFFSET in the source's binlog."""
     if not yes:
         click.confirm(f"Changes after {position} are applied again. Rewind {name}?", abort=True)
-    _ask(name, zookeeper, lambda registry: registry.rewind(name, position), *_WORKING)
+    _ask(name, zookeeper, lambda registry: registry.rewind(name, position))
 
 
 @task.command()
@@ -244,7 +245,7 @@ def skip(name: str, yes: bool, zookeeper: Service, key_file: Path) -> None:
     """Leave out the transaction at which a task has stopped, and continue. Its content goes to the log."""
     if not yes:
         click.confirm(f"The next transaction of {name} will be missing at the target. Leave it out?", abort=True)
-    _ask(name, zookeeper, lambda registry: registry.skip(name), *_WORKING)
+    _ask(name, zookeeper, lambda registry: registry.skip(name))
 
 
 @task.command()
@@ -256,7 +257,7 @@ def snapshot(name: str, tables: tuple[str, ...], yes: bool, zookeeper: Service, 
     """Take a new snapshot of tables, while the task follows the changes of all."""
     if not yes:
         click.confirm(f"A target database drops {', '.join(tables)} first. Take the snapshot?", abort=True)
-    _ask(name, zookeeper, lambda registry: registry.snapshot(name, tables), State.COPYING, State.RUNNING, State.FAILED)
+    _ask(name, zookeeper, lambda registry: registry.snapshot(name, tables))
 
 
 @task.command()

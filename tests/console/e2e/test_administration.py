@@ -110,6 +110,8 @@ def test_quotas(url, page):
     save(page)
     expected = {"entity": {"client-id": None, "user": NAME}, "limits": {"request_percentage": 12.5}}
     assert Visitor(url).ask("GET", "shop/quotas")[1] == {"quotas": [expected]}
+    # "Delete" removes the limits that the row shows.
+    page.get_by_role("row").filter(has_text="12.5").wait_for()
     delete_row(page, "quotas")
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shutil
 import threading
 from concurrent.futures import Future
@@ -16,11 +17,12 @@ import pytest
 from corral.console.clusters import Clusters, Place
 from corral.console.program import Console
 from corral.system.settings.console import ConsoleSettings
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
-    from playwright.sync_api import Browser, Page
+    from playwright.sync_api import APIResponse, Browser, Page, Route
 
 PATIENCE_MS: Final = 90_000
 _UNWANTED_FEATURES: Final = (
@@ -121,3 +123,36 @@ def browser_page(**options: Any) -> Iterator[Page]:
     """A page of a new browser."""
     with running_browser() as browser, new_page(browser, **options) as page:
         yield page
+
+
+def wait_for_styles(page: Page) -> None:
+    """Some screens load a style sheet of their own, and their elements move when it comes."""
+    script = "[...document.querySelectorAll('link[rel=stylesheet]')].every((link) => link.sheet)"
+    wait_until(lambda: page.evaluate(script), "the style sheets are loaded")
+
+
+@contextmanager
+def late_response(page: Page, part: str, cause: Callable[[], object]) -> Iterator[None]:
+    """Call ``cause``. The next request with ``part`` in its URL is served at once, but its response arrives only after
+    the block.
+    """
+    held: list[tuple[Route, APIResponse]] = []
+    seen: list[Route] = []
+
+    def hold_first(route: Route) -> None:
+        seen.append(route)
+        if len(seen) == 1:
+            held.append((route, route.fetch()))
+        else:
+            route.fallback()
+
+    page.route(re.compile(re.escape(part)), hold_first)
+    cause()
+    # Playwright runs handlers only during a call.
+    wait_until(lambda: page.evaluate("true") and held, f"a request for {part}")
+    yield
+    ((route, response),) = held
+    with page.expect_request_finished(lambda request: request == route.request):
+        route.fulfill(response=response)
+    # One more round trip, in which the page deals with the response.
+    page.evaluate("fetch('api/session').then((response) => response.json())")

@@ -81,6 +81,9 @@ def test_tasks_are_shown_and_controlled(tmp_path: Path) -> None:
                 page.get_by_role("button", name="Leave out", exact=True).click()
                 page.get_by_text("● running").wait_for()
                 page.get_by_text("Settings").click()
+                page.get_by_role("button", name="Pause").click()
+                page.get_by_text("● paused").wait_for()
+                assert page.locator("details pre").is_visible(), "the settings stay open when the state changes"
                 assert "geheim" not in page.content()
         finally:
             over.set()

@@ -14,7 +14,7 @@ from corral.testing import Server
 from corral.timeline.columns import TIME, Column, ColumnType, Merge
 from corral.timeline.database import Database
 from corral.timeline.sql.statement import prepare, run
-from tests.support.console.browser import browser_page, running_console
+from tests.support.console.browser import browser_page, late_response, running_console, wait_for_styles
 from tests.support.timeline_data import make_data_set
 
 REGIONS = ("Zürich", "Basel", "Genève", "Lugano")
@@ -62,7 +62,15 @@ def test_a_measure_is_chosen_shown_and_shared(tmp_path: Path) -> None:
         browser_page(height=1000) as page,
     ):
         page.goto(url)
-        page.get_by_role("link", name="Timeline").click()
+        # A screen that is left while it loads does not disturb the next one.
+        timeline = page.get_by_role("link", name="Timeline")
+        with late_response(page, "api/shop/timeline", timeline.click):
+            page.goto(f"{url}#/shop/tree")
+            page.get_by_role("tree").wait_for()
+        page.get_by_role("treeitem", name="zookeeper").click()
+        page.get_by_role("region", name="/zookeeper", exact=True).wait_for()
+
+        timeline.click()
         page.get_by_text("This datasource has no rows yet.").wait_for()
         page.get_by_label("Datasource").select_option("orders")
         # Without a split the table has a row for each bucket.
@@ -73,6 +81,7 @@ def test_a_measure_is_chosen_shown_and_shared(tmp_path: Path) -> None:
         expected = sorted(sums.items(), key=lambda item: -item[1])
         assert [row[:2] for row in cells] == [[name, f"{sum_:,}"] for name, sum_ in expected]
         assert page.get_by_role("img", name="orders per hour and region").count() == 1
+        wait_for_styles(page)
         box = page.locator(".plot svg").bounding_box()
         assert box is not None
         page.mouse.move(box["x"] + box["width"] - 1, box["y"] + 20)
@@ -100,6 +109,7 @@ def test_a_measure_is_chosen_shown_and_shared(tmp_path: Path) -> None:
         page.get_by_role("columnheader", name="latency, p95").wait_for()
         assert page.get_by_label("From (UTC)").input_value() == "2026-03-01T06:00"
         assert page.get_by_label("Split by").input_value() == "page"
+        wait_for_styles(page)
         assert page.evaluate("document.documentElement.scrollWidth") == 390
         page.goto(shared.replace("orders", "gone", 1))
         page.get_by_role("alert").get_by_text("there is no datasource named gone").wait_for()

@@ -1,4 +1,5 @@
 // Requests to the console's own addresses. They are relative, so that the page also works below a path of a proxy.
+import { betweenClicks } from "./pointer.js";
 
 let token = "";
 let isReached = true;
@@ -62,12 +63,31 @@ async function request(method, address, parameters, body) {
 }
 
 async function ask(method, address, parameters, body) {
-  const response = await request(method, address, parameters, body);
-  const isJson = (response.headers.get("content-type") || "").startsWith("application/json");
-  return isJson ? response.json() : response.blob();
+  try {
+    const response = await request(method, address, parameters, body);
+    const isJson = (response.headers.get("content-type") || "").startsWith("application/json");
+    return await (isJson ? response.json() : response.blob());
+  } finally {
+    await betweenClicks();
+  }
 }
 
-export const get = (address, parameters) => ask("GET", address, parameters);
+/** By address, while requests for it are under way: how many were sent, and the newest one that has ended. */
+const reads = new Map();
+
+/** A request that a later one for the same address has overtaken gets the result of that one, so no screen goes back in time. */
+export async function get(address, parameters) {
+  const key = addressOf(address, parameters);
+  const read = reads.get(key) ?? { sent: 0, ended: 0, newest: 0 };
+  reads.set(key, read);
+  const number = ++read.sent;
+  const result = ask("GET", address, parameters);
+  await result.catch(() => {});
+  if (number > read.newest) Object.assign(read, { newest: number, result });
+  if (++read.ended === read.sent) reads.delete(key);
+  return read.result;
+}
+
 export const post = (address, body = {}, parameters) => ask("POST", address, parameters, body);
 export const put = (address, body = {}, parameters) => ask("PUT", address, parameters, body);
 export const remove = (address, parameters) => ask("DELETE", address, parameters);
@@ -94,19 +114,27 @@ export async function work(address, body, parameters, received, signal) {
 /** Receives objects as they come. `ended` gets the reason, or null. Returns a function that ends it. */
 export function listen(address, parameters, received, ended = () => {}) {
   const source = new EventSource(addressOf(address, parameters));
+  let isStopped = false;
+  let delivered = Promise.resolve();
+  const deliver = (call, value) => {
+    delivered = delivered.then(betweenClicks).then(() => isStopped || void call(value)).catch(reportError);
+  };
   const finish = (reason) => {
     source.close();
-    ended(reason);
+    deliver(ended, reason);
   };
   source.onopen = () => reached(true);
-  source.onmessage = (event) => received(JSON.parse(event.data));
+  source.onmessage = (event) => deliver(received, JSON.parse(event.data));
   source.addEventListener("end", () => finish(null));
   source.addEventListener("failed", (event) => finish(JSON.parse(event.data)));
   source.onerror = () => {
     if (source.readyState === EventSource.CLOSED) finish("The connection is lost.");
     else reached(false);
   };
-  return () => source.close();
+  return () => {
+    isStopped = true;
+    source.close();
+  };
 }
 
 /** The user at the browser, and which clusters there are. */

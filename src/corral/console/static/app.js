@@ -113,6 +113,9 @@ function show() {
   document.querySelector("nav [aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
   if (!cluster) return void fill(main, h("p.empty", session.can_log_in && !session.role ? "Log in to see the clusters." : "No cluster to show: name one when you start the console."));
   if (!screen) return;
+  // A screen that is left while it loads still runs to its end, and must not disturb the next one.
+  const own = open;
+  const isOpen = () => open === own;
   const context = {
     cluster: cluster.name,
     places: cluster,
@@ -121,15 +124,16 @@ function show() {
     get query() {
       return here().query;
     },
-    setQuery,
+    isOpen,
+    setQuery: (values) => isOpen() && setQuery(values),
     inUrl,
     /** Calls a function when only the rest of the address changes. Without one, the screen is opened again. */
-    onRest: (call) => (open.follow = call),
+    onRest: (call) => (own.follow = call),
     /** Whether the person has at least this role. */
     may: (role) => ROLES.indexOf(session.role) >= ROLES.indexOf(role),
     /** Calls a function when another screen is opened. */
-    onLeave: (call) => leave.push(call),
-    go: (rest, name = screen.name) => (location.hash = link(cluster.name, name, rest)),
+    onLeave: (call) => (isOpen() ? leave.push(call) : queueMicrotask(call)),
+    go: (rest, name = screen.name) => isOpen() && (location.hash = link(cluster.name, name, rest)),
     link: (rest, name = screen.name) => link(cluster.name, name, rest),
     linkTo: link,
   };

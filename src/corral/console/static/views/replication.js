@@ -96,6 +96,7 @@ async function openTask(context) {
   const name = context.rest;
   const head = h("div");
   const details = h("div");
+  const settings = h("pre");
   const charts = liveCharts(context, { source: "tasks", subject: name }, [
     { title: "Rows per second", lines: byMetric({ rows: "rows" }), unit: "/s" },
     { title: "Lag behind the source, in seconds", lines: byMetric({ lag: "lag" }), unit: " s" },
@@ -130,16 +131,13 @@ async function openTask(context) {
           task.state === "failed" && h("button", { onclick: () => skip(context, task) }, "Skip…"),
         ),
     );
-    fill(
-      details,
-      h("table", facts.filter(Boolean).map(([title, value]) => h("tr", h("th", { scope: "row" }, title), h("td", value)))),
-      h("details", h("summary", "Settings"), h("pre", JSON.stringify(task.settings, null, 2))),
-    );
+    fill(details, h("table", facts.filter(Boolean).map(([title, value]) => h("tr", h("th", { scope: "row" }, title), h("td", value)))));
+    fill(settings, JSON.stringify(task.settings, null, 2));
   };
   await load();
   refresh(context, LOOK_S, load);
   const title = h(".title", h("a.crumb", { href: context.link("") }, "Replicator tasks ›"), h("h1", name));
-  return h("div", title, head, h(".cards.charts", charts), h(".panel", details));
+  return h("div", title, head, h(".cards.charts", charts), h(".panel", details, h("details", h("summary", "Settings"), settings)));
 }
 
 export const REPLICATION = {

@@ -9,7 +9,7 @@ from confluent_kafka import AcknowledgeType, Consumer, Message, Producer, ShareC
 
 from corral.console.clusters import Place
 from corral.testing import Broker
-from tests.support.console.browser import new_page, running_browser, running_console
+from tests.support.console.browser import late_response, new_page, running_browser, running_console
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -73,7 +73,9 @@ def test_a_group_reads_on_elsewhere_after_a_preview(broker: Broker, url: str, pa
     page.get_by_role("button", name="Reset offsets").click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_role("combobox").select_option("offset")
-    dialog.get_by_label("Offset or number").fill("70")
+    with late_response(page, "group/move", dialog.get_by_role("button", name="Preview").click):
+        dialog.get_by_label("Offset or number").fill("70")
+    assert dialog.get_by_role("button", name="Reset", exact=True).is_disabled(), "the preview is of another offset"
     dialog.get_by_role("button", name="Preview").click()
     dialog.get_by_text("30 messages would be skipped").wait_for()
     dialog.get_by_text("30 messages would be read again").wait_for()

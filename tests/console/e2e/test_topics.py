@@ -11,8 +11,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from corral.console.clusters import Place
 from corral.testing import Broker, Cluster
-from tests.support.console.browser import new_page, running_browser, running_console
-from tests.support.waiting import PATIENT_BROKERS
+from tests.support.console.browser import late_response, new_page, running_browser, running_console
+from tests.support.waiting import PATIENT_BROKERS, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -108,9 +108,13 @@ def test_records_are_deleted_and_replicas_moved_after_a_preview(cluster: Cluster
     page.goto(f"{url}#/shop/topics/stock")
     page.get_by_role("button", name="Delete records").click()
     dialog = page.get_by_role("dialog")
-    dialog.get_by_label("Offset in partition 1").fill("30")
-    dialog.get_by_role("button", name="Preview").click()
-    dialog.get_by_text("30 records would be deleted").wait_for()
+    preview = dialog.get_by_role("button", name="Preview")
+    dialog.get_by_label("Offset in partition 1").fill("10")
+    with late_response(page, "records/delete", preview.click):
+        dialog.get_by_label("Offset in partition 1").fill("30")
+        preview.click()
+        dialog.get_by_text("30 records would be deleted").wait_for()
+    assert dialog.get_by_text("30 records would be deleted").is_visible()
     dialog.get_by_role("button", name="Delete", exact=True).click()
     page.locator(".facts").get_by_text("170").wait_for()
 
@@ -140,7 +144,7 @@ def test_what_needs_attention_comes_first(cluster: Cluster, url: str, page: Page
         page.locator(".grid-row").filter(has_text="aa-whole").wait_for(state="detached")
         first.click()
         page.get_by_role("heading", name="zz-single").wait_for()
-        assert page.locator(".broker.gone").first.text_content() == "3"
+        wait_until(lambda: page.locator(".broker.gone").first.text_content() == "3", "the replica is shown as down")
     finally:
         cluster.restart(3)
         cluster.wait_until_in_sync()
@@ -179,7 +183,7 @@ def test_ten_thousand_topics_by_keyboard(browser: Browser) -> None:
             last.filter(has_text="topic-09999").wait_for()
             page.get_by_label("Search topics").fill("0777")
             page.locator(".grid-row").filter(has_text="topic-07770").wait_for()
-            assert page.locator(".grid-row").count() == 11
+            wait_until(lambda: page.locator(".grid-row").count() == 11, "all that match are shown")
             page.locator(".long-list").press("Home")
             page.get_by_label("Search topics").press("ArrowDown")
             page.get_by_label("Search topics").press("Enter")

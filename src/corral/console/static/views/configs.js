@@ -46,10 +46,11 @@ export async function showConfigs(context, { route, name, title, role, isBroker 
   };
   const apply = async () => {
     const wanted = { changes: Object.fromEntries(changes), for_all: Boolean(scope.value) };
+    const heading = scope.selectedOptions[0].text;
     // The broker says what is wrong with a value before anything is confirmed.
     if (!(await attempt(() => post(address, { ...wanted, only_check: true }, parameters)))) return;
     const before = new Map(settings.map((each) => [each.name, each]));
-    const agreed = await dialog(scope.selectedOptions[0].text, (close) => [
+    const agreed = await dialog(heading, (close) => [
       table(
         [
           { title: "Setting", cell: ([name]) => name },
@@ -57,14 +58,14 @@ export async function showConfigs(context, { route, name, title, role, isBroker 
           {
             title: "Then",
             cell: ([name, value]) => {
-              if (value === null && scope.value) return h("span.faint", "as in server.properties, or the default");
+              if (value === null && wanted.for_all) return h("span.faint", "as in server.properties, or the default");
               if (value !== null && before.get(name).type === "password") return h("span.faint", "a new password");
               const next = value ?? before.get(name).default ?? "";
               return [h("b", next), " ", h("span.faint", explain(name, next), value === null && " (default)")];
             },
           },
         ],
-        [...changes],
+        Object.entries(wanted.changes),
       ),
       h(".buttons", h("button", { onclick: () => close() }, "Cancel"), h("button.main", { onclick: () => close(true) }, "Change")),
     ]);

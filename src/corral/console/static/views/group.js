@@ -140,6 +140,7 @@ function moveGroup(context, group) {
       const go = h("button.main", { disabled: true }, "Reset");
       let wanted = null;
       const changed = () => {
+        wanted = null;
         go.disabled = true;
         fill(result);
         offset.parentElement.hidden = !["offset", "distance"].includes(to.value);
@@ -163,9 +164,11 @@ function moveGroup(context, group) {
       const look = async () => {
         const value = to.value === "time" ? new Date(moment.value).getTime() : Number(offset.value);
         const chosen = [...boxes.filter((box) => box.checked).map((box) => box.value), other.value.trim()].filter(Boolean);
-        wanted = { topics: chosen, to: to.value, value: Number.isNaN(value) ? "no time" : value };
-        const rows = await attempt(() => ask(wanted, true));
-        if (!rows) return;
+        changed();
+        const asked = (wanted = { topics: chosen, to: to.value, value: Number.isNaN(value) ? "no time" : value });
+        const rows = await attempt(() => ask(asked, true));
+        // A preview counts only for what the form still says.
+        if (!rows || asked !== wanted) return;
         const skipped = rows.reduce((sum, row) => sum + row.skipped, 0);
         const again = rows.reduce((sum, row) => sum + row.again, 0);
         go.disabled = false;

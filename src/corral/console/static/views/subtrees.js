@@ -94,7 +94,9 @@ function changing(title, action, fields, run) {
       list.element.hidden = true;
       const go = h("button.main", { type: "button", disabled: true }, action);
       const look = h("button", "Show what would change");
+      let isEdited = false;
       const start = async (isDry) => {
+        isEdited = false;
         look.disabled = go.disabled = true;
         changes.length = 0;
         list.element.hidden = false;
@@ -106,7 +108,8 @@ function changing(title, action, fields, run) {
         if (!done) return;
         const notes = [...done.complaints, ...done.ephemerals.slice(0, 20).map((each) => `${each}: left out, because it is ephemeral`)];
         fill(state, isDry ? "This would change: " : "", done.text, ".", notes.map((each) => h("p.warning", each)));
-        go.disabled = !isDry;
+        // A preview counts only for what the form still says.
+        go.disabled = !isDry || isEdited;
         if (isDry) return void go.focus();
         say(`${done.text}.`);
         if (!notes.length) close(true);
@@ -114,7 +117,7 @@ function changing(title, action, fields, run) {
       go.onclick = () => start(false);
       return h(
         "form",
-        { onsubmit: (event) => (event.preventDefault(), start(true)), oninput: () => (go.disabled = true) },
+        { onsubmit: (event) => (event.preventDefault(), start(true)), oninput: () => (go.disabled = isEdited = true) },
         fields,
         state,
         list.element,

@@ -90,14 +90,17 @@ function preview(title, form, { check, show, act, action, danger = false }) {
       const go = h(danger ? "button.danger" : "button.main", { disabled: true }, action);
       let wanted;
       const reset = () => {
+        wanted = null;
         go.disabled = true;
         fill(result);
       };
       const { elements, read } = form(reset);
       const look = async () => {
-        wanted = read();
-        const found = await attempt(() => check(wanted));
-        if (!found) return;
+        reset();
+        const asked = (wanted = read());
+        const found = await attempt(() => check(asked));
+        // A preview counts only for what the form still says.
+        if (!found || asked !== wanted) return;
         go.disabled = !found.length;
         fill(result, show(found));
       };

@@ -13,7 +13,7 @@ from corral import sync
 from corral.console.clusters import Place
 from corral.testing import Ensemble
 from tests.support.console.beside import server_with_console
-from tests.support.console.browser import browser_page, running_console
+from tests.support.console.browser import browser_page, late_response, running_console, wait_for_styles
 from tests.support.waiting import PATIENT_MEMBERS, wait_until
 
 if TYPE_CHECKING:
@@ -81,6 +81,7 @@ def test_names_are_text_and_lead_to_their_znodes(service: ServedBeside, page: Pa
         assert page.locator(".znode.chosen .name").text_content() == name
         assert name in page.locator(".code").inner_text()
     assert page.locator("img[src=x]").count() == 0
+    wait_for_styles(page)
     page.set_viewport_size({"width": 390, "height": 800})
     fits = page.evaluate("document.documentElement.scrollWidth <= innerWidth")
     page.set_viewport_size({"width": 1280, "height": 800})
@@ -133,7 +134,6 @@ def test_editor_checks_and_shows_conflicts_and_history_puts_back(service: Served
 
         page.get_by_role("tab", name="History").click()
         history = page.locator(".history > li")
-        # The watch event of the last change can make the page load the history again.
         titles = ["Data", "Data", "Created"]
         wait_until(lambda: [text.split()[0] for text in history.all_inner_texts()] == titles, "the history is shown")
         history.nth(2).get_by_role("button", name="Put this back").click()
@@ -155,9 +155,13 @@ def test_life_of_a_subtree(service: ServedBeside, page: Page) -> None:
 
         open_znode(page, service, "/plans")
         page.get_by_role("button", name="Copy…").click()
-        dialog.get_by_role("textbox", name="To").fill("/archive")
-        dialog.get_by_role("button", name="Show what would change").click()
+        preview = dialog.get_by_role("button", name="Show what would change")
+        with late_response(page, "subtree/copy", preview.click):
+            dialog.get_by_role("textbox", name="To").fill("/archive")
         dialog.get_by_text("This would change: 2 created").wait_for()
+        assert dialog.get_by_role("button", name="Copy", exact=True).is_disabled(), "the preview is of another target"
+        preview.click()
+        dialog.get_by_role("button", name="Copy", exact=True, disabled=False).wait_for()
         assert zk.exists("/archive") is None
         dialog.get_by_role("button", name="Copy", exact=True).click()
         dialog.wait_for(state="detached")
@@ -178,7 +182,7 @@ def test_life_of_a_subtree(service: ServedBeside, page: Page) -> None:
 
         page.get_by_role("button", name="Delete…").click()
         dialog.get_by_text("2 znodes with 4 B of data").wait_for()
-        assert dialog.locator(".row").all_inner_texts() == ["/plans", "/plans/2027"]
+        wait_until(lambda: dialog.locator(".row").all_inner_texts() == ["/plans", "/plans/2027"], "both are listed")
         # What has changed since the list was made stays, and so does what is above it.
         zk.set("/plans/2027", b"grow more")
         dialog.get_by_role("button", name="Delete 2 znodes").click()
@@ -194,6 +198,62 @@ def test_changes_of_others_appear(service: ServedBeside, page: Page) -> None:
         page.get_by_role("treeitem", name="new one").wait_for()
         zk.delete("/odd/new one")
         page.get_by_role("treeitem", name="new one").wait_for(state="detached")
+
+
+def test_changes_before_the_watches_are_set_appear(service: ServedBeside, page: Page) -> None:
+    with sync.connect(service.address) as zk:
+        zk.create("/window/a", b"", parents=True)
+        # The page sets its watches when it has found the znode's row.
+        with late_response(page, "at=window", lambda: open_znode(page, service, "/window")):
+            zk.set("/window", b"unwatched")
+            zk.create("/window-too", b"")
+        page.get_by_text("unwatched").wait_for()
+        page.get_by_role("treeitem", name="window-too").wait_for()
+
+
+def test_a_late_response_replaces_neither_newer_data_nor_the_editor(service: ServedBeside, page: Page) -> None:
+    with sync.connect(service.address) as zk:
+        zk.create("/tardy", b"first")
+        open_znode(page, service, "/tardy")
+        zk.set("/tardy", b"second")
+        page.get_by_text("version 1").wait_for()
+        with late_response(page, "/znode?", lambda: zk.set("/tardy", b"third")):
+            zk.set("/tardy", b"fourth")
+            page.get_by_text("version 3").wait_for()
+        assert page.get_by_text("version 3").is_visible()
+
+        editor = page.get_by_label("Data", exact=True)
+        with late_response(page, "/znode?", lambda: zk.set("/tardy", b"fifth")):
+            page.get_by_role("button", name="Edit").click()
+            editor.fill("mine")
+        zk.set("/tardy", b"sixth")
+        page.get_by_text("Somebody has changed this znode").wait_for()
+        assert editor.input_value() == "mine"
+        page.get_by_role("button", name="Save").click()
+        page.get_by_role("dialog").get_by_role("button", name="Take theirs").click()
+        page.locator(".code", has_text="sixth").wait_for()
+
+
+def test_new_data_waits_for_the_end_of_a_click(service: ServedBeside, page: Page) -> None:
+    open_znode(page, service, "/shop")
+    events = page.evaluate(
+        """async () => {
+          const { get } = await import("./static/api.js");
+          const events = [];
+          // The limit for the length of a click must not depend on the speed of this machine.
+          const { setTimeout } = window;
+          window.setTimeout = () => 0;
+          dispatchEvent(new PointerEvent("pointerdown"));
+          window.setTimeout = setTimeout;
+          const received = get("session").then(() => events.push("data"));
+          for (let i = 0; i < 3; i++) await (await fetch("api/session")).json();
+          dispatchEvent(new PointerEvent("pointerup"));
+          events.push("click");
+          await received;
+          return events;
+        }"""
+    )
+    assert events == ["click", "data"]
 
 
 def test_search_finds_names_and_data(service: ServedBeside, page: Page) -> None:

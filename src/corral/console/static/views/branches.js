@@ -9,12 +9,19 @@ class Branch {
     this.path = path;
     this.count = count;
     this.pages = new Map();
+    /** Outdated pages, which are shown until they are read again. */
+    this.outdated = new Map();
     /** The open children: [index, branch], in order. */
     this.opened = [];
   }
 
   get size() {
     return this.opened.reduce((sum, [, branch]) => sum + branch.size, this.count);
+  }
+
+  keep({ total, from, rows }) {
+    this.count = total;
+    this.pages.set(Math.floor(from / PAGE), rows);
   }
 
   open(index, branch) {
@@ -45,6 +52,9 @@ export class Branches {
     this.cluster = cluster;
     this.changed = changed;
     this.root = new Branch("/", 0);
+    this.turn = Promise.resolve();
+    /** The paths that wait to be read again. */
+    this.due = new Set();
   }
 
   /** The number of rows. The first one is the root. */
@@ -52,10 +62,22 @@ export class Branches {
     return this.root.size + 1;
   }
 
+  /** Runs one change of the open branches after the other: each relies on indexes that the others move. */
+  inTurn(change) {
+    const result = this.turn.then(change);
+    this.turn = result.catch(() => {});
+    return result;
+  }
+
+  read(branch, parameters) {
+    return get(address`${this.cluster}/tree/children`, { path: branch.path, count: PAGE, ...parameters });
+  }
+
   async load(branch, parameters) {
-    const answer = await get(address`${this.cluster}/tree/children`, { path: branch.path, count: PAGE, ...parameters });
-    branch.count = answer.total;
-    branch.pages.set(Math.floor(answer.from / PAGE), answer.rows);
+    const { pages } = branch;
+    const answer = await this.read(branch, parameters);
+    // Unless the whole branch was read again meanwhile.
+    if (pages === branch.pages) branch.keep(answer);
     return answer;
   }
 
@@ -69,7 +91,7 @@ export class Branches {
       branch.pages.set(number, null);
       this.load(branch, { from: number * PAGE }).then(this.changed, () => branch.pages.delete(number));
     }
-    const found = page?.[index % PAGE];
+    const found = (page ?? branch.outdated.get(number))?.[index % PAGE];
     if (!found) return null;
     const isOpen = branch.opened.some(([at]) => at === index);
     return { ...found, path: join(branch.path, found.name), depth, isOpen, branch, index };
@@ -82,8 +104,10 @@ export class Branches {
       znode.branch.opened = znode.branch.opened.filter(([at]) => at !== znode.index);
     } else {
       const branch = new Branch(znode.path, znode.children);
-      await this.load(branch, { from: 0 });
-      znode.branch.open(znode.index, branch);
+      await this.inTurn(async () => {
+        const [{ index }] = await Promise.all([this.load(znode.branch, { at: znode.name }), this.load(branch, { from: 0 })]);
+        if (!this.find(znode.path)) znode.branch.open(index, branch);
+      });
     }
     this.changed();
   }
@@ -100,7 +124,10 @@ export class Branches {
 
   /** Opens everything above a path. Returns its row. */
   async reveal(path) {
-    if (path === "/") return 0;
+    return path === "/" ? 0 : this.inTurn(() => this.openAbove(path));
+  }
+
+  async openAbove(path) {
     let row = 0;
     let branch = this.root;
     for (const each of wayTo(path).slice(1)) {
@@ -118,22 +145,37 @@ export class Branches {
   }
 
   /** Reads again what has changed, and keeps open what is still there. */
-  async refresh(path) {
+  refresh(...paths) {
     // The size of a znode and the number of its children are in the list of its parent.
-    const parent = path !== "/" && this.find(parentOf(path));
-    if (parent) parent.pages.forEach((page, number) => page?.some((each) => each.name === nameOf(path)) && parent.pages.delete(number));
-    const branch = this.find(path);
-    if (branch) {
-      const opened = branch.opened;
-      branch.pages.clear();
-      await this.load(branch, { from: 0 }).catch(() => (branch.count = 0));
-      branch.opened = [];
-      for (const [, child] of opened) {
-        const found = await this.load(branch, { at: nameOf(child.path) }).catch(() => null);
-        if (found) branch.open(found.index, child);
-      }
+    for (const path of paths) this.due.add(path).add(path === "/" ? path : parentOf(path));
+    return this.inTurn(async () => {
+      const branches = [...this.due].map((path) => this.find(path)).filter(Boolean);
+      this.due.clear();
+      if (!branches.length) return;
+      await Promise.all(branches.map((branch) => this.reread(branch)));
+      this.changed();
+    });
+  }
+
+  /** The branch stays as it is until everything has come, so that no row moves away and back again. */
+  async reread(branch) {
+    const first = await this.read(branch, { from: 0 }).catch(() => ({ total: 0, from: 0, rows: [] }));
+    const locate = async ([, child]) => {
+      const at = nameOf(child.path);
+      const index = first.rows.findIndex((row) => row.name === at);
+      if (index >= 0) return [child, { ...first, index }];
+      return [child, first.total > PAGE && (await this.read(branch, { at }).catch(() => null))];
+    };
+    const places = new Map(await Promise.all(branch.opened.map(locate)));
+    for (const [number, page] of branch.pages) if (page) branch.outdated.set(number, page);
+    branch.pages = new Map();
+    branch.keep(first);
+    for (const [, child] of branch.opened.splice(0)) {
+      const place = places.get(child);
+      if (!place) continue;
+      branch.keep(place);
+      branch.open(place.index, child);
     }
-    this.changed();
   }
 
   /** The paths of all open znodes. */

@@ -100,12 +100,14 @@ async function openTree(context) {
 
   /** Watches what is open, and the chosen znode. */
   function follow() {
-    const paths = [...new Set([chosen, ...branches.openPaths()])];
-    if (paths.join("\n") === watched) return;
+    const paths = [...new Set([chosen, ...branches.openPaths()])].slice(0, 50);
+    if (paths.join("\n") === watched || !context.isOpen()) return;
     watched = paths.join("\n");
     stop();
-    stop = listen(address`${cluster}/tree/changes`, { path: paths.slice(0, 50) }, async ({ paths: changed }) => {
-      for (const path of changed) await branches.refresh(path).catch(() => {});
+    stop = listen(address`${cluster}/tree/changes`, { path: paths }, (event) => {
+      // No event tells of what has changed between the reading and the start of the watches.
+      const changed = event.watching ? paths : event.paths;
+      branches.refresh(...changed);
       if (changed.includes(chosen)) panel?.refresh();
     });
   }
@@ -158,7 +160,7 @@ async function openTree(context) {
 
   await branches.load(branches.root, { from: 0 });
   queueMicrotask(() => choose(chosen));
-  if (context.query.has("search")) openSearch(context, chosen);
+  if (context.isOpen() && context.query.has("search")) openSearch(context, chosen);
   return h(
     ".tree-screen",
     h("h1.unseen", "Znode tree"),

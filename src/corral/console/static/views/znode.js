@@ -19,27 +19,26 @@ export function openZnode(context, path, { changed }) {
   let isClosed = false;
   const go = (to) => context.go(to === "/" ? "" : to);
 
-  const load = async () => {
-    try {
-      znode = await get(address`${context.cluster}/znode`, { path });
-    } catch (error) {
-      znode = null;
-      writing = null;
-      fill(element, way(), h("p.failed", { role: "alert" }, error.status === 404 ? "This znode does not exist." : error.message));
-      if (error.status === 404) element.append(h("h2", "History"), showHistory(context, path, null, refresh));
-      return;
-    }
-    draw();
-  };
-
-  const refresh = async () => {
+  const update = async (isForced) => {
+    let fault;
+    const now = await get(address`${context.cluster}/znode`, { path }).catch((error) => void (fault = error));
     if (isClosed) return;
-    if (!writing) return load();
-    const now = await get(address`${context.cluster}/znode`, { path }).catch(() => null);
-    if (!isClosed && writing && now?.stat.version !== znode.stat.version) {
-      writing.notice.hidden = false;
-      writing.notice.textContent = now ? "Somebody has changed this znode. Saving will show both." : "Somebody has deleted this znode.";
-    }
+    // The editor may have been opened since the request was sent. It keeps its text, and the version that it began with.
+    if (writing) return warn(now, fault);
+    if (now && !isForced && JSON.stringify(now) === JSON.stringify(znode)) return;
+    znode = now;
+    if (now) return draw();
+    fill(element, way(), h("p.failed", { role: "alert" }, fault.status === 404 ? "This znode does not exist." : fault.message));
+    if (fault.status === 404) element.append(h("h2", "History"), showHistory(context, path, null, refresh));
+  };
+  const load = () => update(true);
+  const refresh = () => update(false);
+
+  const warn = (now, fault) => {
+    if (now?.stat.version === znode.stat.version) return;
+    writing.notice.hidden = false;
+    if (now) writing.notice.textContent = "Somebody has changed this znode. Saving will show both.";
+    else writing.notice.textContent = fault.status === 404 ? "Somebody has deleted this znode." : fault.message;
   };
 
   const way = () =>

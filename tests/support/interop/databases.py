@@ -144,9 +144,9 @@ class Database:
         return self._process.pid
 
     def _is_up(self) -> bool:
-        # The port is open a moment before the socket of the file system is there.
-        with socket.socket() as probe:
-            return (self._run / "s").exists() and probe.connect_ex((self.host, self.port)) == 0
+        # The port opens first. The socket file is there a moment before it listens, and stays after a kill.
+        with socket.socket() as port, socket.socket(socket.AF_UNIX) as local:
+            return local.connect_ex(str(self._run / "s")) == 0 and port.connect_ex((self.host, self.port)) == 0
 
     def kill(self, how: signal.Signals = signal.SIGKILL) -> None:
         """End it as a power failure of the process would; with SIGTERM in an orderly way."""

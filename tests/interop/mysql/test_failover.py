@@ -388,9 +388,6 @@ def two_way(pair: tuple[Database, Database], name: str, *, starts_back: bool = T
     back.settings = replace(back.settings, two_way=True, first_copy=False)
     with there:
         there.catch_up()
-        # A new two-way task waits until each task has passed its last schema change.
-        first.run(f"UPDATE {name}.t SET v = 0")
-        there.catch_up()
     if starts_back:
         with back:
             back.catch_up()
@@ -435,7 +432,7 @@ def test_a_repair_keeps_what_is_written_at_the_target_meanwhile(
     assert second.run("SELECT v FROM meanwhile.t WHERE id = 2") == ((3,),)
 
 
-def test_the_order_of_a_file_does_not_decide_which_side_is_right(
+def test_the_order_of_a_file_does_not_decide_whose_rows_are_deleted(
     pair: tuple[Database, Database], tmp_path: Path
 ) -> None:
     there, back = two_way(pair, "undecided")
@@ -454,6 +451,28 @@ def test_the_order_of_a_file_does_not_decide_which_side_is_right(
     # With a choice, the repair begins, and finds that the tasks are stopped.
     assert "has not applied all changes" in CliRunner().invoke(verify, [*command, "--task", "undecided_back"]).output
     assert pair[1].run("SELECT COUNT(*) FROM undecided.t") == ((2,),)
+
+    # A repair that deletes nothing begins without a choice. When it fails, the other side must not win instead.
+    pair[1].run("SET sql_log_bin = 0", "DELETE FROM undecided.t WHERE id = 2", "UPDATE undecided.t SET v = 2")
+    output = CliRunner().invoke(verify, command).output
+    assert (output.count("has not applied all changes"), output.count("choose with --task")) == (1, 1)
+
+
+def test_a_new_two_way_task_names_the_schema_change_that_it_waits_for(
+    pair: tuple[Database, Database], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("corral.mysql.source.database._SETTLING_LIMIT_S", 0)
+    there, back = two_way(pair, "announcing", starts_back=False)
+    with closing(Source(back.settings.source)) as source:
+        source.settled_position()
+        # As after a kill between the announcement and the change.
+        pending = '{"gtid": "", "before": "", "statement": "DROP TABLE announcing.u"}'
+        pair[1].run(f"UPDATE corral_replicator.tasks SET pending = '{pending}'")
+        with pytest.raises(UnreachableError, match="the task announcing has begun a schema change"):
+            source.settled_position()
+        with there:
+            wait_until(lambda: pair[1].run("SELECT pending FROM corral_replicator.tasks") == ((None,),))
+        source.settled_position()
 
 
 def test_a_repair_finds_a_reset_that_has_reached_the_same_gtids(pair: tuple[Database, Database]) -> None:

@@ -53,17 +53,22 @@ def verify(tasks: Path, names: tuple[str, ...], repair: bool, **options: Any) ->
             raise click.ClickException(f"{tasks} has no task {name}")
     # Of two opposite tasks, the first in the file would delete all rows that only its target has.
     two_way = [] if names else [name for name, table in tables.items() if table.get("two_way")]
-    is_same = True
+    is_same, needs_choice = True, False
     for name in names or tables:
         is_undecided = repair and name in two_way and len(two_way) > 1
         try:
-            different = verify_task(read_task(name, tables[name]), repair=repair and not is_undecided, **options)
+            # What the first task has left must not be decided the other way by the second.
+            repairs = repair and not (is_undecided and needs_choice)
+            settings = read_task(name, tables[name])
+            different = verify_task(settings, repair=repairs, may_delete=not is_undecided, **options)
         except click.ClickException as error:
             error.show()
             is_same = False
+            needs_choice |= is_undecided
             continue
         is_same &= not different
         if different and is_undecided:
+            needs_choice = True
             click.echo(
                 f"{name} is not repaired, because either side may be right: choose with --task the two-way task whose"
                 " source is right. Rows that only its target has are deleted, so save those that you need",
@@ -72,7 +77,9 @@ def verify(tasks: Path, names: tuple[str, ...], repair: bool, **options: Any) ->
     sys.exit(0 if is_same else 1)
 
 
-def verify_task(settings: TaskSettings, *, patience: float, repair: bool, yes: bool) -> list[str]:
+def verify_task(
+    settings: TaskSettings, *, patience: float, repair: bool, yes: bool, may_delete: bool = True
+) -> list[str]:
     """Compare the tables of a task, and say what differs. Returns the tables that still differ at the end."""
     if settings.writes_records or settings.source_topics is not None:
         raise click.ClickException(f"{settings.name} is not compared, because only two databases can be")
@@ -81,7 +88,7 @@ def verify_task(settings: TaskSettings, *, patience: float, repair: bool, yes: b
         for result in compare(settings, patience, _show_progress):
             _show(settings.name, result)
             count = len(result.missing) + len(result.added) + len(result.changed)
-            if repair and count:
+            if repair and count and (may_delete or not result.added):
                 if not yes:
                     click.confirm(f"Give {count} rows of the target the values of the source?", abort=True)
                 if _repair(settings, patience, result, count):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import pickle
 import re
 import tempfile
@@ -15,7 +16,7 @@ import pymysql
 from corral.mysql.binlog.gtids import GtidSet
 from corral.mysql.binlog.positions import Position
 from corral.mysql.binlog.tables import BINARY, Column, Kind, Table
-from corral.mysql.errors import DivergedError, PurgedError, ReplicationError
+from corral.mysql.errors import DivergedError, PurgedError, ReplicationError, UnreachableError
 from corral.mysql.result_rows import read_rows
 from corral.mysql.schema.charsets import Charsets
 from corral.mysql.schema.definitions import exact_definition, read_members, show_create_table
@@ -62,6 +63,7 @@ _SIZE: Final = re.compile(r"^\w+\((\d+)\)")
 _UNKNOWN: Final = (1049, 1146)
 """The errors for a database and a table that do not exist."""
 _SETTLING_S: Final = 0.1
+_SETTLING_LIMIT_S: Final = 5.0
 
 
 class Source:
@@ -141,14 +143,19 @@ class Source:
         return Position(file, offset, status[0][4].decode().replace("\n", ""), self.server.identity)
 
     def settled_position(self) -> Position:
-        """The end of the log, while no other task changes a table here. See ``loop_prevention``."""
+        """The end of the log, while no other task changes a table here. See ``loop_prevention``.
+
+        Raises UnreachableError if such a change does not end soon.
+        """
         tasks = quoted(OWN_DATABASE, "tasks")
+        limit = time.monotonic() + _SETTLING_LIMIT_S
         while True:
             query(self._connection, "BEGIN")
             try:
                 # The locks hold back the announcement of a change, and the note that it is done.
-                pending = query(self._connection, f"SELECT pending FROM {tasks} LOCK IN SHARE MODE")
-                if not any(text for (text,) in pending):
+                rows = query(self._connection, f"SELECT name, pending FROM {tasks} LOCK IN SHARE MODE")
+                busy = [name.decode() for name, pending in rows if pending and json.loads(pending).get("statement")]
+                if not busy:
                     return self.position()
             except pymysql.MySQLError as error:
                 if error.args[0] not in _UNKNOWN:
@@ -156,6 +163,11 @@ class Source:
                 return self.position()
             finally:
                 query(self._connection, "COMMIT")
+            if time.monotonic() >= limit:
+                raise UnreachableError(
+                    f"the task {busy[0]} has begun a schema change at {self._address}, which must end first. If that"
+                    f" task is stopped, start it; if it is gone for good, delete its row in {OWN_DATABASE}.tasks there"
+                )
             time.sleep(_SETTLING_S)
 
     def check_log(self, position: Position) -> None:

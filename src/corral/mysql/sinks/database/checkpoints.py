@@ -92,6 +92,10 @@ class PendingChange:
     statement: str = ""
     """What is run. Whoever reads the log of the target learns from it that the change was not made there first."""
 
+    def without_statement(self) -> PendingChange | None:
+        """What remains to be stored when the statement has ended."""
+        return PendingChange(self.gtid, self.before) if self.gtid else None
+
 
 def read_complete_tables(run: Callable[[str], Any], task: str) -> list[TableName]:
     """The tables of the source that a task has at the target; none if it has not begun, or the user may not know."""

@@ -158,7 +158,8 @@ class Target:
 
     def take_over(self) -> Checkpoint:
         """Become the runner of the task, and learn where the last one has stopped."""
-        checkpoint, self.pending = self._store.take_over(self._connection, has_filters=bool(self._selection.where))
+        checkpoint, pending = self._store.take_over(self._connection, has_filters=bool(self._selection.where))
+        self.pending = pending and pending.without_statement()
         return checkpoint
 
     def schema(self, name: TableName) -> TableSchema | None:
@@ -528,16 +529,31 @@ class Target:
         """
         assert not self._is_open
         statement = translated(statement, self.server)
-        if self._is_two_way:
-            self.pending = replace(self.pending or PendingChange("", ""), statement=statement)
-            self.commit()
+        if not self._is_two_way:
+            self._run_schema_change(statement, settings or {})
+            return
+        announced = self.pending = replace(self.pending or PendingChange("", ""), statement=statement)
+        self.commit()
+        try:
+            self._run_schema_change(statement, settings or {})
+        except ReplicationError:
+            self._withdraw(announced)
+            raise
+        self._withdraw(announced)
+
+    def _withdraw(self, announced: PendingChange) -> None:
+        """A new task that reads from this server waits until no change is announced."""
+        self.pending = announced.without_statement()
+        self.commit()
+
+    def _run_schema_change(self, statement: str, settings: Mapping[str, str]) -> None:
         self._settle()
         connection = self._schema_connection = self._connector.connect()
         try:
             # After close(), this raises: a stopped run must not begin a change.
             self._connection.ping(reconnect=False)
             self._store.begin_schema_change(connection)
-            prepare_schema_change(connection, settings or {}, statement)
+            prepare_schema_change(connection, settings, statement)
             query(connection, statement.encode(errors="surrogateescape"))
         except pymysql.DatabaseError as error:
             if error.args[0] in TRANSIENT_ERRORS:

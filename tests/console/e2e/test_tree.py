@@ -19,7 +19,7 @@ from tests.support.waiting import PATIENT_MEMBERS, wait_until
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from playwright.sync_api import Page
+    from playwright.sync_api import Page, Route
 
     from tests.support.console.beside import ServedBeside
 
@@ -209,6 +209,28 @@ def test_changes_before_the_watches_are_set_appear(service: ServedBeside, page: 
             zk.create("/window-too", b"")
         page.get_by_text("unwatched").wait_for()
         page.get_by_role("treeitem", name="window-too").wait_for()
+
+
+def test_the_tree_outlasts_a_server_that_is_away(service: ServedBeside, page: Page) -> None:
+    def refuse(route: Route) -> None:
+        route.fulfill(status=503, json={"error": "nobody answers"})
+
+    with sync.connect(service.address) as zk:
+        zk.create("/away/branch/leaf", b"", parents=True)
+        open_znode(page, service, "/away/branch/leaf")
+        page.get_by_role("treeitem", name="leaf").wait_for()
+        warning = page.get_by_role("alert").filter(has_text="Not updated since")
+        page.route("**/tree/*", refuse)
+        try:
+            zk.create("/away/meanwhile", b"")
+            warning.wait_for()
+            assert page.get_by_role("treeitem", name="leaf").is_visible()
+        finally:
+            page.unroute("**/tree/*")
+        page.get_by_role("treeitem", name="meanwhile").wait_for()
+        warning.wait_for(state="hidden")
+        zk.delete("/away/branch/leaf")
+        page.get_by_role("treeitem", name="leaf").wait_for(state="detached")
 
 
 def test_a_late_response_replaces_neither_newer_data_nor_the_editor(service: ServedBeside, page: Page) -> None:

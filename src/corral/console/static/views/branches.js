@@ -4,6 +4,12 @@ import { join, nameOf, parentOf, wayTo } from "./paths.js";
 
 const PAGE = 100;
 
+/** Null for a znode that is deleted or may not be read. Any other error says nothing about the znode. */
+function nullIfGone(error) {
+  if (error.status === 404 || error.status === 403) return null;
+  throw error;
+}
+
 class Branch {
   constructor(path, count) {
     this.path = path;
@@ -46,11 +52,12 @@ class Branch {
   }
 }
 
-/** The tree of one cluster. `changed()` is called when rows have come. */
+/** The tree of one cluster. `changed()` is called when rows have come, and `failed()` when some stay outdated. */
 export class Branches {
-  constructor(cluster, changed) {
+  constructor(cluster, changed, failed) {
     this.cluster = cluster;
     this.changed = changed;
+    this.failed = failed;
     this.root = new Branch("/", 0);
     this.turn = Promise.resolve();
     /** The paths that wait to be read again. */
@@ -152,19 +159,19 @@ export class Branches {
       const branches = [...this.due].map((path) => this.find(path)).filter(Boolean);
       this.due.clear();
       if (!branches.length) return;
-      await Promise.all(branches.map((branch) => this.reread(branch)));
+      await Promise.all(branches.map((branch) => this.reread(branch).catch(this.failed)));
       this.changed();
     });
   }
 
   /** The branch stays as it is until everything has come, so that no row moves away and back again. */
   async reread(branch) {
-    const first = await this.read(branch, { from: 0 }).catch(() => ({ total: 0, from: 0, rows: [] }));
+    const first = (await this.read(branch, { from: 0 }).catch(nullIfGone)) ?? { total: 0, from: 0, rows: [] };
     const locate = async ([, child]) => {
       const at = nameOf(child.path);
       const index = first.rows.findIndex((row) => row.name === at);
       if (index >= 0) return [child, { ...first, index }];
-      return [child, first.total > PAGE && (await this.read(branch, { at }).catch(() => null))];
+      return [child, first.total > PAGE && (await this.read(branch, { at }).catch(nullIfGone))];
     };
     const places = new Map(await Promise.all(branch.opened.map(locate)));
     for (const [number, page] of branch.pages) if (page) branch.outdated.set(number, page);

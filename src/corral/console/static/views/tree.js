@@ -2,11 +2,14 @@
 import { get, listen, path as address } from "../api.js";
 import { fill, h } from "../dom.js";
 import { bytes, number } from "../format.js";
+import { refresh } from "../refresh.js";
 import { attempt, longList } from "../widgets.js";
 import { Branches } from "./branches.js";
 import { parentOf } from "./paths.js";
 import { openSearch } from "./search.js";
 import { openZnode } from "./znode.js";
+
+const RETRY_S = 3;
 
 /** Opens the screen. The rest of the address is the path of a znode. */
 async function openTree(context) {
@@ -18,11 +21,15 @@ async function openTree(context) {
   let stop = () => {};
   let watched = "";
   let panel;
+  /** Whether changes may have been missed. */
+  let isOutdated = false;
 
-  const branches = new Branches(cluster, () => {
+  const failed = () => (isOutdated = true);
+  const redraw = () => {
     list.update(branches.size);
     follow();
-  });
+  };
+  const branches = new Branches(cluster, redraw, failed);
 
   const row = (at) => {
     const znode = branches.at(at);
@@ -104,14 +111,23 @@ async function openTree(context) {
     if (paths.join("\n") === watched || !context.isOpen()) return;
     watched = paths.join("\n");
     stop();
-    stop = listen(address`${cluster}/tree/changes`, { path: paths }, (event) => {
+    const received = (event) => {
       // No event tells of what has changed between the reading and the start of the watches.
       const changed = event.watching ? paths : event.paths;
       branches.refresh(...changed);
       if (changed.includes(chosen)) panel?.refresh();
-    });
+    };
+    stop = listen(address`${cluster}/tree/changes`, { path: paths }, received, failed);
   }
   context.onLeave(() => stop());
+  refresh(context, RETRY_S, async () => {
+    if (!isOutdated) return;
+    // Once the server answers again, new watches have everything read again.
+    await branches.read(branches.root, { count: 1 });
+    isOutdated = false;
+    watched = "";
+    follow();
+  });
 
   const suggestions = h("datalist", { id: "paths" });
   const bar = h("input.path", {

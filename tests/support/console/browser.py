@@ -45,6 +45,14 @@ FLAGS: Final = (
     "--disable-sync",
 )
 """Without these the browser looks for its maker's servers."""
+_KEEP_NOTES: Final = """{
+  const { remove } = Element.prototype;
+  Element.prototype.remove = function () {
+    if (this.matches(".notes > .note")) this.parentElement.style.pointerEvents = "none";
+    else remove.call(this);
+  };
+}"""
+"""A note such as "Saved." soon goes, so a test that stalls would miss it. Here it stays and lets clicks through."""
 _LAUNCHER: Final = Path(__file__).with_name("launcher.py")
 _PICTURES: Final = os.environ.get("CORRAL_PICTURES")
 """A directory for a picture of the page when a test fails."""
@@ -103,6 +111,7 @@ def new_page(browser: Browser, *, width: int = 1280, height: int = 800, **option
     errors: list[str] = []
     with browser.new_page(viewport={"width": width, "height": height}, **options) as page:
         page.set_default_timeout(PATIENCE_MS)
+        page.add_init_script(_KEEP_NOTES)
         page.on("pageerror", lambda error: errors.append(str(error)))
         failed: list[str] = []
         page.on("requestfailed", lambda request: failed.append(f"{request.url}: {request.failure}"))

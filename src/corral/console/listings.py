@@ -17,8 +17,8 @@ _KEPT: Final = 20
 _SORTED_AT_ONCE: Final = 20_000
 """Longer lists are sorted in a thread."""
 _REST: Final = 10
-"""A list is read again only after this many times the time that reading it took: a parent with a million children
-changes all the time."""
+"""Such a long list is read again only after this many times the time that reading it took: a parent with a million
+children changes all the time. Shorter ones are always current, because the page asks only once after a change."""
 
 
 class _Kept(NamedTuple):
@@ -59,7 +59,8 @@ class Listings:
         else:
             names.sort()
         now = time.monotonic()
-        self._kept[path] = _Kept(names, stat.pzxid, now + _REST * (now - started))
+        rest_s = _REST * (now - started) if len(names) > _SORTED_AT_ONCE else 0
+        self._kept[path] = _Kept(names, stat.pzxid, now + rest_s)
         self._kept.move_to_end(path)
         while len(self._kept) > _KEPT:
             oldest, _ = self._kept.popitem(last=False)

@@ -475,6 +475,43 @@ def test_a_new_two_way_task_names_the_schema_change_that_it_waits_for(
         source.settled_position()
 
 
+@pytest.mark.parametrize("count", [1, 2])
+def test_ddl_does_not_come_back_while_another_task_commits(pair: tuple[Database, Database], count: int) -> None:
+    first, second = pair
+    name, other = f"crowded{count}", f"crowded{count}_other"
+    there, back = two_way(pair, name, starts_back=False)
+    first.run(f"CREATE DATABASE {other}", f"CREATE TABLE {other}.t (id INT PRIMARY KEY, v INT)")
+    beside = Task(first, second, other, include=(other,))
+    beside.settings = replace(beside.settings, two_way=True)
+    waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'TRUNCATE%'"
+    with there, beside, second.connect() as reader:
+        beside.catch_up()
+        with back:
+            back.catch_up()
+        reader.begin()
+        for each in (name, other)[:count]:
+            reader.cursor().execute(f"SELECT * FROM {each}.t")
+            first.run(f"TRUNCATE {each}.t", f"INSERT INTO {each}.t VALUES (2, 2)")
+        wait_until(lambda: second.run(waiting) == ((count,),))
+        if count == 1:
+            first.run(f"INSERT INTO {other}.t VALUES (1, 1)")
+            beside.catch_up()
+        # The opposite task must keep the announcements over a restart.
+        with back:
+            back.catch_up()
+        reader.rollback()
+        there.catch_up()
+        beside.catch_up()
+    with back:
+        back.catch_up()
+    assert first.run(f"SELECT id FROM {name}.t") == ((2,),)
+    # The same statement is copied when a person runs it.
+    second.run(f"TRUNCATE `{name}`.`t`")
+    with back:
+        back.catch_up()
+    assert first.run(f"SELECT id FROM {name}.t") == ()
+
+
 def test_a_repair_finds_a_reset_that_has_reached_the_same_gtids(pair: tuple[Database, Database]) -> None:
     first, second = pair
     there, _ = two_way(pair, "reused")

@@ -27,7 +27,9 @@ class Position:
     server: str = ""
     """The server to which file and offset belong."""
     announced: str = ""
-    """A schema change that comes next in the log, and is already where the changes go: it has come from there."""
+    """A schema change that comes next in the log, and is already where the changes go: it has come from there.
+
+    Several are a JSON object, by task."""
     file_created: int = 0
     """When the server began the file, in seconds since 1970; 0 if unknown. RESET MASTER uses names and GTIDs again."""
     latest_s: int = field(default=0, compare=False)

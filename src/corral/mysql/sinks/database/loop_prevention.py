@@ -19,12 +19,15 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from corral.mysql.binlog.events import Batch, Event
+    from corral.mysql.binlog.rows import Row
     from corral.mysql.schema.selection import Selection
 
-_POSITION, _PENDING = 2, 3
+_NAME, _POSITION, _PENDING = 0, 2, 3
 """Columns of ``corral_replicator.tasks``."""
 _REWRITTEN: Final = (Action.DROP_TABLE, Action.DROP_DATABASE)
 """Servers log these in their own words."""
+_UNNAMED: Final = ""
+"""The task of an announcement that was stored alone."""
 
 
 class LoopPrevention:
@@ -42,8 +45,17 @@ class LoopPrevention:
         self._has_rows = False
         self._copied: dict[TableName, bool] = {}
         """Which of the tables that have changed are copied."""
-        self.announced = ""
-        """The DDL that comes next, and is not a change of the source."""
+        self._announced: dict[str, str] = {}
+        """By task: the DDL that comes next, and is not a change of the source."""
+
+    @property
+    def announced(self) -> str:
+        """The announcements, to be stored with a position. A single one is its statement, which all versions read."""
+        return json.dumps(self._announced) if len(self._announced) > 1 else "".join(self._announced.values())
+
+    @announced.setter
+    def announced(self, text: str) -> None:
+        self._announced = json.loads(text) if text.startswith("{") else {_UNNAMED: text} if text else {}
 
     def follow(self, event: Event) -> Iterator[Event]:
         """The events to apply in place of one that has come."""
@@ -52,8 +64,7 @@ class LoopPrevention:
         elif isinstance(event, Rows):
             if not self._passes(event):
                 return
-        elif isinstance(event, Query) and self.announced and self._is_announced(event):
-            self.announced = ""
+        elif isinstance(event, Query) and self._announced and self._take_announcement(event):
             # Only the end of a transaction.
             yield Commit(event.header)
             return
@@ -77,10 +88,14 @@ class LoopPrevention:
         return not self._is_loop
 
     def _read_mark(self, event: Rows) -> None:
-        if event.table.name != "tasks" or event.change is not Change.UPDATE:
+        if event.table.name != "tasks" or event.change is Change.INSERT:
             return
-        for _, row in event.rows:
-            position, pending = row[_POSITION], row[_PENDING]
+        if event.change is Change.DELETE:
+            for row in event.rows:
+                self._withdraw(row)
+            return
+        for before, row in event.rows:
+            position = row[_POSITION]
             # After a failover, a position behind the mark may still be of the old server.
             is_own = self._is_loop or (
                 isinstance(position, bytes) and json.loads(position).get("server") == self._target
@@ -92,15 +107,42 @@ class LoopPrevention:
                     "changes come back to the server where they were made: set two_way = true in both tasks"
                 )
             self._is_loop = True
-            self.announced = json.loads(pending).get("statement", "") if isinstance(pending, bytes) else ""
+            self._withdraw(before)
+            if statement := _statement_of(row):
+                self._announced[_task_of(row)] = statement
 
-    def _is_announced(self, event: Query) -> bool:
-        text = event.text.decode(errors="surrogateescape")
-        if text.strip() == self.announced.strip():
-            return True
-        logged, announced = (parse_statement(each, event.schema) for each in (text, self.announced))
-        return (
-            logged.action is announced.action
-            and logged.action in _REWRITTEN
-            and (logged.tables, logged.database) == (announced.tables, announced.database)
-        )
+    def _withdraw(self, row: Row) -> None:
+        """Only the announcement of this task ends. Others from the same server commit while its DDL runs."""
+        self._announced.pop(_task_of(row), None)
+        if _UNNAMED in self._announced and self._announced[_UNNAMED] == _statement_of(row):
+            del self._announced[_UNNAMED]
+
+    def _take_announcement(self, event: Query) -> bool:
+        """Whether a statement was announced."""
+        tasks = [task for task, statement in self._announced.items() if _is_same(event, statement)]
+        # If several tasks have announced it, the log does not tell whose it is. Each withdraws its own.
+        if len(tasks) == 1:
+            del self._announced[tasks[0]]
+        return bool(tasks)
+
+
+def _task_of(row: Row) -> str:
+    name = row[_NAME]
+    return name.decode(errors="replace") if isinstance(name, bytes) else _UNNAMED
+
+
+def _statement_of(row: Row) -> str:
+    pending = row[_PENDING]
+    return str(json.loads(pending).get("statement", "")) if isinstance(pending, bytes) else ""
+
+
+def _is_same(event: Query, statement: str) -> bool:
+    text = event.text.decode(errors="surrogateescape")
+    if text.strip() == statement.strip():
+        return True
+    logged, announced = (parse_statement(each, event.schema) for each in (text, statement))
+    return (
+        logged.action is announced.action
+        and logged.action in _REWRITTEN
+        and (logged.tables, logged.database) == (announced.tables, announced.database)
+    )

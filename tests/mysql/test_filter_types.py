@@ -1,11 +1,14 @@
-"""Which uses of a column a filter on values may have."""
+"""Which uses of a column a filter on values may have, and which column it means after DDL."""
 
 from types import SimpleNamespace
 
 import pytest
 
+from corral.mysql.binlog.positions import Position
 from corral.mysql.binlog.tables import Kind
+from corral.mysql.schema.selection import TableName
 from corral.mysql.schema.tables import TableColumn
+from corral.mysql.source import later_changes
 from corral.mysql.source.filter_types import check_column_uses
 
 TYPES = {
@@ -52,3 +55,29 @@ def test_allowed(condition):
 )
 def test_refused(condition):
     assert check_column_uses(f"({condition})", SCHEMA).is_error
+
+
+def follower(statements):
+    """Follows the column k of a.t from the statement with a number."""
+    rows = [(b"", 4 + at, b"Query", 1, 5 + at, f"use `a`; {text}".encode()) for at, text in enumerate(statements)]
+    source = SimpleNamespace(
+        folds_names=False,
+        log_files=lambda: {"log.1": 4 + len(rows)},
+        query=lambda text: rows[int(text.split()[-3]) - 4 :][:3],
+    )
+    columns = later_changes.LaterColumns(source, lambda: None)
+    return lambda number: columns.follow(TableName("a", "t"), "k", Position("log.1", 4 + number, ""))
+
+
+@pytest.mark.parametrize(
+    "loss", ["DROP TABLE t", "DROP DATABASE a", "CREATE OR REPLACE TABLE t (k INT)", "ALTER TABLE t MODIFY K UUID"]
+)
+def test_a_column_is_followed_through_renames_until_it_is_lost(loss):
+    follow = follower([loss, "ALTER TABLE t RENAME COLUMN k TO j, RENAME TO u", "DROP TABLE t", "RENAME TABLE u TO v"])
+    assert [follow(number) for number in range(5)] == [None, (("a", "v"), "j"), None, *[(("a", "t"), "k")] * 2]
+
+
+def test_following_a_column_passes_over_other_ddl(monkeypatch):
+    monkeypatch.setattr(later_changes, "_after", lambda *_: pytest.fail("each question reads the whole backlog"))
+    follow = follower(["ALTER TABLE t ADD n INT", "ALTER TABLE u DROP k", "DROP TABLE u"] * 3)
+    assert {follow(number) for number in range(9)} == {(("a", "t"), "k")}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import re
 from bisect import bisect_left
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 import pymysql
 from pymysql.converters import escape_string
@@ -31,6 +31,9 @@ _OF_TABLES: Final = re.compile(rb"\b(?:CREATE|DROP|RENAME|CONVERT)\b", re.IGNORE
 _OF_COLUMNS: Final = re.compile(rb"\b(?:CREATE|DROP|RENAME|ALTER)\b", re.IGNORECASE)
 _SHOWN: Final = re.compile(r"(?:use ([`\"]?)(.*?)\1; )?(?:set [@\w]+=\d(?:, [@\w]+=\d)*; )?(.*)", re.DOTALL)
 """Before a statement, servers show its database, and MariaDB also settings such as foreign_key_checks=0."""
+
+_Subject: TypeAlias = "str | TableName | tuple[TableName, str] | None"
+"""A database, a table, a column in lower case, or anything."""
 
 log = logging.getLogger("corral.replicator")
 
@@ -79,13 +82,38 @@ class LaterColumns:
 
     def __init__(self, source: Source, tick: Callable[[], None]) -> None:
         self._log = _ReadAhead(source, _OF_COLUMNS, tick)
+        self._numbers: dict[_Subject, list[int]] = {}
+        """Which statements may concern each subject. Going through all after each DDL would be quadratic."""
+        self._indexed = 0
 
     def follow(self, name: TableName, column: str, position: Position) -> tuple[TableName, str] | None:
         """Its table and name at the end of the log; None if it may have been dropped or defined again."""
         is_lost = self._log.finds(
-            lambda found: _follow(found, name, column) is None, position, f"{name}.{column}", if_unknown=True
+            lambda _: self._follow(name, column) is None, position, f"{name}.{column}", if_unknown=True
         )
-        return None if is_lost else _follow(self._log.statements, name, column)
+        return None if is_lost else self._follow(name, column)
+
+    def _follow(self, name: TableName, column: str) -> tuple[TableName, str] | None:
+        self._index()
+        number = self._log.passed
+        while True:
+            lists = (self._numbers.get(each, []) for each in (None, name.schema, name, (name, column.lower())))
+            following = [each[at] for each in lists if (at := bisect_left(each, number)) < len(each)]
+            if not following:
+                return name, column
+            found = _after(self._log.statements[min(following) - self._log.passed], name, column)
+            if found is None:
+                return None
+            (name, column), number = found, min(following) + 1
+
+    def _index(self) -> None:
+        passed, statements = self._log.passed, self._log.statements
+        if self._indexed <= passed:
+            self._numbers.clear()
+        for number in range(max(self._indexed, passed), passed + len(statements)):
+            for subject in _subjects(statements[number - passed]):
+                self._numbers.setdefault(subject, []).append(number)
+        self._indexed = passed + len(statements)
 
 
 class _ReadAhead:
@@ -98,6 +126,8 @@ class _ReadAhead:
         self._read_to = 0, 0
         self.statements: list[Statement] = []
         self._places: list[tuple[int, int]] = []
+        self.passed = 0
+        """How many statements were before the first of :attr:`statements`."""
 
     def finds(
         self,
@@ -110,6 +140,7 @@ class _ReadAhead:
         """Whether the statements from a position on pass a test. It reads no further than it must."""
         passed = bisect_left(self._places, position.place)
         del self.statements[:passed], self._places[:passed]
+        self.passed += passed
         try:
             return is_enough(self.statements) or any(is_enough(self.statements) for _ in self._read(position))
         except pymysql.MySQLError as error:
@@ -159,20 +190,30 @@ class _ReadAhead:
             yield statement
 
 
-def _follow(statements: list[Statement], name: TableName, column: str) -> tuple[TableName, str] | None:
-    for statement in statements:
-        is_replaced = statement.action is Action.CREATE_TABLE and name in statement.tables
-        is_dropped = name not in statement.moves and _may_remove(statement, name)
-        if is_replaced or is_dropped or statement.action is Action.UNKNOWN:
-            return None
-        if statement.action is Action.ALTER_TABLE and statement.tables[0] == name:
-            changes = (change for clause in alter_clauses(statement) for change in column_changes(clause))
-            if own := next((each for each in changes if (each.old or "").lower() == column.lower()), None):
-                if own.definition or own.new is None:
-                    return None
-                column = own.new
-        name = statement.moves.get(name, name)
-    return name, column
+def _subjects(statement: Statement) -> set[_Subject]:
+    """At least everything of which :func:`_after` tells a change."""
+    if statement.action is Action.UNKNOWN:
+        return {None}
+    found: set[_Subject] = {statement.database} if _drops_database(statement) else set()
+    found.update(name for name in statement.tables if _may_create(statement, name) or _may_remove(statement, name))
+    if statement.action is Action.ALTER_TABLE:
+        found.update((statement.tables[0], token.name.lower()) for token in statement.tokens)
+    return found
+
+
+def _after(statement: Statement, name: TableName, column: str) -> tuple[TableName, str] | None:
+    """A column's table and name after a statement; None if it may have been dropped or defined again."""
+    is_replaced = statement.action is Action.CREATE_TABLE and name in statement.tables
+    is_dropped = name not in statement.moves and _may_remove(statement, name)
+    if is_replaced or is_dropped or statement.action is Action.UNKNOWN:
+        return None
+    if statement.action is Action.ALTER_TABLE and statement.tables[0] == name:
+        changes = (change for clause in alter_clauses(statement) for change in column_changes(clause))
+        if own := next((each for each in changes if (each.old or "").lower() == column.lower()), None):
+            if own.definition or own.new is None:
+                return None
+            column = own.new
+    return statement.moves.get(name, name), column
 
 
 def _may_create(statement: Statement, name: TableName) -> bool:

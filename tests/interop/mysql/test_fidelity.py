@@ -486,6 +486,18 @@ def test_a_filter_on_a_uuid_whose_table_the_source_has_renamed(shop: Shop) -> No
     assert shop.at_target("SELECT k FROM @@.t3") == ()
 
 
+def test_bytes_in_a_filter_are_not_taken_for_a_uuid(shop: Shop) -> None:
+    # UUIDs of this version are ordered by their last part.
+    low, middle, high = (f"{first}000000000001000800000000000000{9 - first}" for first in (1, 2, 3))
+    shop.run("CREATE TABLE t (id INT PRIMARY KEY, k BINARY(16))")
+    with shop.task(where={f"{shop.name}.t": f"k < x'{middle}' AND k <> UNHEX('{middle}')"}) as task:
+        task.catch_up()
+    shop.run(f"INSERT INTO t VALUES (1, x'{low}'), (2, x'{high}')", "ALTER TABLE t MODIFY k BINARY(16) NOT NULL")
+    with task:
+        task.catch_up()
+    assert shop.at_target("SELECT id FROM @@.t") == ((1,),)
+
+
 def test_a_repair_exchanges_unique_values(shop: Shop) -> None:
     shop.run("CREATE TABLE t (id INT PRIMARY KEY, u INT UNIQUE)", "INSERT INTO t VALUES (1, 1), (2, 2)")
     with shop.task() as task:

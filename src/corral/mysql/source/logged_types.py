@@ -92,8 +92,11 @@ def _is_cast(column: str, type_: str, condition: str) -> bool:
 
 def _has_text_of(type_: str, condition: str) -> bool:
     """Whether a condition has a UUID or an address as text."""
-    for token in read_tokens(condition) if type_ in _READERS else ():
-        if token.word[:1] in ("'", '"'):
+    tokens = read_tokens(condition) if type_ in _READERS else []
+    for at, token in enumerate(tokens):
+        # 32 hexadecimal digits are a UUID, but here they are bytes.
+        before = [each.word for each in tokens[max(at - 2, 0) : at]]
+        if token.word[:1] in ("'", '"') and before[-1:] != ["X"] and before != ["UNHEX", "("]:
             try:
                 _READERS[type_](token.name[1:-1])
             except ValueError:

@@ -123,6 +123,8 @@ class Table:
     """The functions that read the rows of this table, by what an event contains."""
     old_times: tuple[int, ...] = ()
     """The positions of TIME, DATETIME and TIMESTAMP columns in the format from before MySQL 5.6."""
+    problem: str = ""
+    """Why names and signs of columns could not be added. Then its rows must not be applied."""
 
     @property
     def is_named(self) -> bool:

@@ -290,6 +290,8 @@ class Pipeline:
             if is_selected or sink.has_cascades(event, name):
                 self._skip(f"{event.change.value} in {name}: {event.rows}", [name])
             return None
+        if event.table.problem:
+            raise ReplicationError(event.table.problem)
         if event.change is not Change.INSERT:
             sink.follow_cascades(event, name)
         if not is_selected or not sink.wants_rows(name):

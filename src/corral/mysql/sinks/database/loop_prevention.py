@@ -8,6 +8,7 @@ is announced there.
 from __future__ import annotations
 
 import json
+import re
 from typing import TYPE_CHECKING, Final
 
 from corral.mysql.binlog.events import Change, Commit, Query, Rows, TransactionStart
@@ -22,10 +23,12 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.rows import Row
     from corral.mysql.schema.selection import Selection
 
-_NAME, _POSITION, _PENDING = 0, 2, 3
+_NAME, _RUNNER, _POSITION, _PENDING = range(4)
 """Columns of ``corral_replicator.tasks``."""
 _REWRITTEN: Final = (Action.DROP_TABLE, Action.DROP_DATABASE)
 """Servers log these in their own words."""
+_VERSION_MARK: Final = re.compile(r"(/\*M?)!")
+"""A server logs a space in place of the ``!`` of a conditional comment that it has skipped."""
 _UNNAMED: Final = ""
 """The task of an announcement that was stored alone."""
 
@@ -95,6 +98,9 @@ class LoopPrevention:
                 self._withdraw(row)
             return
         for before, row in event.rows:
+            if row[_RUNNER] != before[_RUNNER]:
+                # A new runner takes over. The statement in the row may be in the log already.
+                continue
             position = row[_POSITION]
             # After a failover, a position behind the mark may still be of the old server.
             is_own = self._is_loop or (
@@ -109,7 +115,8 @@ class LoopPrevention:
             self._is_loop = True
             self._withdraw(before)
             if statement := _statement_of(row):
-                self._announced[_task_of(row)] = statement
+                # With binlog_row_image=MINIMAL, only this image has the name.
+                self._announced[_task_of(before)] = statement
 
     def _withdraw(self, row: Row) -> None:
         """Only the announcement of this task ends. Others from the same server commit while its DDL runs."""
@@ -119,11 +126,14 @@ class LoopPrevention:
 
     def _take_announcement(self, event: Query) -> bool:
         """Whether a statement was announced."""
+        if event.session.is_uncommitted_alter:
+            # The commit has the same text.
+            return False
         tasks = [task for task, statement in self._announced.items() if _is_same(event, statement)]
         # If several tasks have announced it, the log does not tell whose it is. Each withdraws its own.
         if len(tasks) == 1:
             del self._announced[tasks[0]]
-        return bool(tasks)
+        return bool(tasks) or any(_is_part(event, statement) for statement in self._announced.values())
 
 
 def _task_of(row: Row) -> str:
@@ -138,7 +148,9 @@ def _statement_of(row: Row) -> str:
 
 def _is_same(event: Query, statement: str) -> bool:
     text = event.text.decode(errors="surrogateescape")
-    if text.strip() == statement.strip():
+    start, whole = (_VERSION_MARK.sub(r"\1 ", each).strip() for each in (text, statement))
+    # The target leaves out a semicolon and the comments behind it, which the source may have logged.
+    if whole.startswith(start) and whole[len(start) :].lstrip()[:1] in ("", ";"):
         return True
     logged, announced = (parse_statement(each, event.schema) for each in (text, statement))
     return (
@@ -146,3 +158,13 @@ def _is_same(event: Query, statement: str) -> bool:
         and logged.action in _REWRITTEN
         and (logged.tables, logged.database) == (announced.tables, announced.database)
     )
+
+
+def _is_part(event: Query, statement: str) -> bool:
+    """Whether it is the DROP that a server logs if a DROP TABLE or a CREATE OR REPLACE TABLE was interrupted."""
+    logged = parse_statement(event.text.decode(errors="surrogateescape"), event.schema)
+    if logged.action is not Action.DROP_TABLE:
+        return False
+    announced = parse_statement(statement, event.schema)
+    drops = announced.action in (Action.DROP_TABLE, Action.CREATE_TABLE)
+    return drops and set(logged.tables) <= set(announced.losing_rows)

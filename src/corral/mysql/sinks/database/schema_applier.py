@@ -152,7 +152,9 @@ class SchemaApplier:
         if reason is not None:
             self._copy_again(name, reason)
             return
-        self._run(self._text(change), change, [name])
+        # A crash of the target in CREATE OR REPLACE can leave no table.
+        is_half_done = bool(statement.losing_rows) and self._target.schema(self._selection.target(name)) is None
+        self._run(self._text(change), change, [name], may_be_done=not is_half_done)
         self._finish(name, likes[0] if likes else name)
 
     def _alter_table(self, change: _Change) -> None:
@@ -172,7 +174,9 @@ class SchemaApplier:
     def _drop_tables(self, change: _Change) -> None:
         names = [name for name in change.statement.tables if self._tables.is_complete(name)]
         if names:
-            self._run(f"DROP TABLE IF EXISTS {', '.join(map(self._quoted, names))}", change, names)
+            # A crash of the target can leave some of several tables.
+            text = f"DROP TABLE IF EXISTS {', '.join(map(self._quoted, names))}"
+            self._run(text, change, names, may_be_done=len(names) == 1)
         for name in names:
             self._tables.forget(name)
 
@@ -328,13 +332,13 @@ class SchemaApplier:
         # InnoDB lists partitions, and names with other signs than letters and digits, under other names.
         return self._is_repeated(change) and not self._table_ids(list(map(self._selection.target, names)))
 
-    def _run(self, text: str, change: _Change, names: Sequence[TableName]) -> None:
+    def _run(self, text: str, change: _Change, names: Sequence[TableName], *, may_be_done: bool = True) -> None:
         """Run a statement on tables, unless the runner before has done it. Without tables it can be run twice."""
         # The others may change at any time, because they are being copied.
         tables = [self._selection.target(name) for name in names if not self._tables.has(name)]
         now = hashlib.sha256(repr(self._fingerprint(tables) if names else None).encode()).hexdigest()
         pending = self._target.pending
-        if pending is not None and self._is_repeated(change) and pending.before != now:
+        if may_be_done and pending is not None and self._is_repeated(change) and pending.before != now:
             log.info("was done before the last stop: %s", text)
             return
         self._target.pending = PendingChange(change.gtid, now)

@@ -82,6 +82,10 @@ class DatabaseSink(Sink):
         self._source.forget_schemas()
 
     def start(self, position: Position, *, is_new: bool) -> None:
+        stored = self.checkpoint.position
+        if stored is not None and stored.gtids == position.gtids:
+            # A person who names this position in a rewind does not name its announcements.
+            position = replace(position, announced=stored.announced)
         self._target.position = position
         self._loops.announced = position.announced
         if is_new:
@@ -116,6 +120,15 @@ class DatabaseSink(Sink):
         self._loops.follow_batch(batch)
 
     def describe(self, table: Table) -> None:
+        try:
+            self._add_names(table)
+        except ReplicationError as error:
+            if not self._settings.two_way:
+                raise
+            # Rows that have come from the target are left out, and their table may have changed there since.
+            table.problem = str(error)
+
+    def _add_names(self, table: Table) -> None:
         # The target has the same columns at the same position.
         name = TableName(table.schema, table.name)
         if not self._selection.has(name) or self._tables.treatment(name) is Treatment.SKIP:

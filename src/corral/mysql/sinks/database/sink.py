@@ -120,6 +120,8 @@ class DatabaseSink(Sink):
         self._loops.follow_batch(batch)
 
     def describe(self, table: Table) -> None:
+        # The decoder asks again for a table that has remained without names.
+        table.problem = ""
         try:
             self._add_names(table)
         except ReplicationError as error:

@@ -21,7 +21,7 @@ from corral.move.groups import NotCopiedError, resume
 from corral.move.inventory import read_cluster, read_ends, read_topics
 from corral.move.losses import find_deleted, positions_of
 from corral.move.opposite import find_covered, read_opposite
-from corral.move.state import DOUBT, describe_losses, suspended_rules
+from corral.move.state import DOUBT, describe_losses, ordinary_topics
 from corral.move.streams import read_internal_topics
 from corral.move.topic_settings import COPIED_BY
 
@@ -179,7 +179,7 @@ class Cutover:
 
     def _read_created(self, forth: Mapping[TopicPartition, OffsetMap]) -> Container[TopicPartition]:
         """The partitions that the move has created in the entered cluster, and that others could write to first."""
-        topics = suspended_rules(with_client(self.entering, read_state).entries, self._name)
+        topics = ordinary_topics(with_client(self.entering, read_state).entries, self._name)
         created = {each for each in forth if each.topic in topics}
         leaving_id = read_cluster(self.leaving).cluster_id
         if self._name in with_client(self.entering, partial(moves_from, other_id=leaving_id, keeping_offsets=True)):

@@ -10,7 +10,7 @@ from corral.move.client import MoveClient, with_client
 from corral.move.copy.loop_prevention import LoopPrevention, moves_from
 from corral.move.copy.reading import find_uncopied
 from corral.move.own_start import OwnStart, find_own_start
-from corral.move.state import BINDING, DOUBT, PROMOTED, Loss, suspended_rules, topics_given_at
+from corral.move.state import BINDING, DOUBT, PROMOTED, Loss, ordinary_topics, topics_given_at
 from corral.move.topic_settings import COPIED_BY
 
 if TYPE_CHECKING:
@@ -96,7 +96,7 @@ async def find_created(source: MoveClient, target: MoveClient, topics: Collectio
         return set()
     state, _ = await read_state(source)
     moves = topics_given_at(state, topics, (await target.metadata()).cluster_id)
-    return {topic for name, given in moves.items() for topic in suspended_rules(state, name).keys() & given}
+    return {topic for name, given in moves.items() for topic in ordinary_topics(state, name) & {*given}}
 
 
 def read_opposite(source: ClientProperties, target: ClientProperties) -> dict[TopicPartition, OffsetMap]:

@@ -313,8 +313,17 @@ def outrun_copies(state: Entries, move: str) -> dict[TopicPartition, Spans]:
 
 
 def suspended_rules(state: Entries, move: str) -> dict[str, dict[str, str | None]]:
-    """The settings to restore for each topic that a move has created. None stands for the broker's default."""
-    return {topic: rules for (topic,), rules in state_of(state, TIME_RULES, move).items()}
+    """The settings to restore for each topic that a move has created. None stands for the broker's default.
+
+    A topic that was created to keep offsets is among them from its promotion on, when its rules apply to copies.
+    """
+    promoted: dict[str, dict[str, str | None]] = {topic: {} for (topic,) in state_of(state, PROMOTED, move)}
+    return promoted | {topic: rules for (topic,), rules in state_of(state, TIME_RULES, move).items()}
+
+
+def ordinary_topics(state: Entries, move: str) -> set[str]:
+    """The topics that a move has created, unless that was to keep offsets."""
+    return {topic for (topic,) in state_of(state, TIME_RULES, move).keys() - state_of(state, PROMOTED, move).keys()}
 
 
 def all_suspended_rules(state: Entries) -> dict[str, dict[str, str | None]]:

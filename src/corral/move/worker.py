@@ -67,6 +67,7 @@ from corral.move.state import (
     describe_losses,
     losses_in,
     open_topics,
+    ordinary_topics,
     starts_in,
     suspended_rules,
     taken_topics,
@@ -370,7 +371,7 @@ class Worker:
         # Only the first look compares the checkpoints of topics without ids, so its findings stay.
         self._conflicts |= conflicts
         # These were not promoted, no other move takes care of them, and they do not come from the target.
-        neglected = (others - taken_topics(state)) | (others & created)
+        neglected = (others - taken_topics(state)) | (others & ordinary_topics(state, self._name))
         neglected -= await find_created(source, target, neglected)
         others -= neglected
         for topic in sorted(neglected):

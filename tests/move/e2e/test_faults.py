@@ -812,6 +812,22 @@ def test_late_records_of_a_promoted_topic_are_named_after_their_deletion(brokers
         assert output.count("the source deleted") == 1
 
 
+def test_late_records_of_a_promoted_topic_keep_their_timestamps(brokers):
+    source, target = brokers
+    source.create_topic("belated", message_timestamp_type="LogAppendTime")
+    write(source, "belated", range(3))
+    keeping = "run", "--once", "--keep-offsets"
+    move(brokers, "belated", *keeping)
+    move(brokers, "belated", "promote")
+    wait_until(lambda: not settings_of(target, "belated").get(COPIED_BY))
+    write(source, "belated", ["late"])
+    move(brokers, "belated", "run", "--once")
+    assert target.records("belated") == source.records("belated")
+    wait_until(lambda: settings_of(target, "belated")["message.timestamp.type"] == "LogAppendTime")
+    # The topic still counts as promoted.
+    move(brokers, "belated", *keeping)
+
+
 def test_kept_copies_without_a_checkpoint_are_not_copied_again(brokers, monkeypatch):
     source, target = brokers
     source.create_topic("unnoted")

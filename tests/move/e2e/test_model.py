@@ -1,6 +1,7 @@
-"""Moves, backups and restores of random clusters under faults, compared with a plain model.
+"""Moves, moves back, backups and restores of random clusters under faults, compared with a plain model.
 
-Set CORRAL_MOVE_SEEDS=N to run N seeds. Every third one moves with --keep-offsets.
+Set CORRAL_MOVE_SEEDS=N to run N seeds. Every third one moves with --keep-offsets. Two of three moves back follow a
+promotion.
 """
 
 from __future__ import annotations
@@ -12,10 +13,12 @@ import os
 import random
 import re
 import time
+from collections import Counter
 from contextlib import contextmanager
 from dataclasses import replace
 
 import pytest
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
@@ -23,15 +26,27 @@ from corral.kafka.admin import single_records
 from corral.kafka.admin.identity import Identity
 from corral.kafka.client.properties import ClientProperties
 from corral.kafka.tiers.stores import Folder
-from corral.move import cutover, group_offsets, inventory, worker
+from corral.move import cutover, group_offsets, inventory, opposite, worker
 from corral.move import plan as move_plan
-from corral.move.copy import reading, same_offsets, time_rules, writing
+from corral.move.copy import loop_prevention, reading, same_offsets, time_rules, writing
+from corral.move.topic_settings import COPIED_BY
 from corral.move.verify import comparing
 from corral.move.verify import run as verifying
 from corral.ops.backup import appending, archive, plan, records, restoring, znodes
 from corral.ops.backup.saving import Backup
-from corral.testing import Broker, Server
-from tests.support.kafka.random_cluster import KINDS, RandomCluster, command, contents_of, delete_records
+from corral.testing import Broker, Server, StoredRecord
+from tests.support.kafka.random_cluster import (
+    KINDS,
+    LIMIT_S,
+    RandomCluster,
+    command,
+    contents_of,
+    create_group,
+    delete_records,
+    offset_of_group,
+    producer_of,
+    settings_of,
+)
 from tests.support.waiting import wait_until
 
 NAMES = (f"c{number}" for number in itertools.count())
@@ -221,6 +236,172 @@ class Move:
         expect("an unseen change of the log", *self.verify, status=1, says=f"{topic}-0: DIFFERENT")
 
 
+class WithTiers:
+    """A broker whose ``records`` include those in the remote store. Its own method reads only the local log."""
+
+    def __init__(self, broker):
+        self._broker, self.address = broker, broker.address
+
+    def records(self, topic):
+        if not topic.endswith("tiered"):
+            return self._broker.records(topic)
+        found, unfinished = [], set(range(self._broker.topics()[topic]))
+        settings = {"group.id": "model", "enable.auto.commit": False, "enable.partition.eof": True}
+        with Consumer({"bootstrap.servers": self.address, "fetch.wait.max.ms": 10, **settings}) as consumer:
+            consumer.assign([TopicPartition(topic, index, OFFSET_BEGINNING) for index in unfinished])
+            while unfinished:
+                each = consumer.poll(LIMIT_S)
+                assert each is not None, f"nothing comes from {topic}"
+                if each.error():
+                    assert each.error().code() == KafkaError._PARTITION_EOF, each.error()
+                    unfinished.discard(each.partition())
+                    continue
+                content = each.timestamp()[1], each.key(), each.value(), tuple(each.headers() or ())
+                found.append(StoredRecord(each.partition(), each.offset(), *content))
+        return found
+
+
+class NewCluster(RandomCluster):
+    """The target of a move after the producers have moved. ``logs`` has only the records that they write there."""
+
+    def __init__(self, old, broker):
+        self.old, self.broker, self.name, self.rng, self.settings = old, broker, old.name, old.rng, old.settings
+        self.logs = {place: {} for place in old.logs}
+        self.groups = {}
+        self._old_settings = {topic: settings_of(old.broker, topic) for topic in old.settings}
+        self._producer = producer_of(broker, **{"batch.size": 1000, "enable.idempotence": True})
+        self._exact = producer_of(broker)
+        self._transactional = producer_of(broker, **{"batch.size": 1000, "transactional.id": old.name})
+        self._transactional.init_transactions()
+
+    def allow_timestamps(self, topic):
+        """What the user is told to do: a move suspends the timestamp rules only of topics that it has created."""
+        key, old = "message.timestamp.type", self.old.broker
+        inventory.change_settings(ClientProperties(bootstrap_servers=old.address), topic, {key: "CreateTime"})
+        wait_until(lambda: settings_of(old, topic)[key] == "CreateTime")
+        self._old_settings[topic][key] = "CreateTime"
+
+    def check_copy(self, broker, logs):
+        """Assert that the old cluster has its own records, then those of ``logs``, and the settings that it had."""
+        both = {place: dict(enumerate(in_order(self.old.logs[place]) + in_order(log))) for place, log in logs.items()}
+        self.old.check_copy(broker, both)
+        assert {topic: settings_of(broker, topic) for topic in self.settings} == self._old_settings, "changed settings"
+
+
+def in_order(log, first=0):
+    return [log[offset] for offset in sorted(log) if offset >= first]
+
+
+EVENTS = ("loss", "early start", "late records", "mixed records", "deleted originals", "deleted copies")
+
+
+class MoveBack(Move):
+    """Completes a move, lets the producers write at its target, and then has the checks of a move in reverse.
+
+    ``events`` has those of EVENTS that happen on the way.
+    """
+
+    def __init__(self, forth, events=()):
+        old = forth.cluster
+        self.forth, self.events = forth, events
+        self._complete_forth()
+        super().__init__(NewCluster(old, forth.target), WithTiers(old.broker))
+        new = self.cluster
+        self._uncompacted = [place for place in new.logs if not place[0].endswith("compact")]
+        self._mixed = {}
+        """Of partitions that both clusters wrote to: the last new offset before the old one's records, and those."""
+        if "early start" in events:
+            self.check_run()
+        if forth.keeps_offsets:
+            expect("a failed promotion", "move", "promote", *forth.ends)
+            wait_until(lambda: not any(settings_of(new.broker, topic).get(COPIED_BY) for topic in new.settings))
+        # Without later ones: a move back that has begun cannot tell that deleted offsets had copies.
+        copies = {place: list(contents_of(new.broker, place)) for place in self._uncompacted}
+        if "late records" in events:
+            self._write_at_old()
+        new.write()
+        if f"{new.name}-small" in new.settings:
+            new.write_at_limits()
+        if "mixed records" in events:
+            self._mixed = {place: (max(new.logs[place]), late) for place, late in self._write_at_old().items()}
+        for place in self._uncompacted:
+            if "deleted originals" in events:
+                self._delete_originals(place, self._some_or_all(old.logs[place]))
+            if "deleted copies" in events:
+                delete_records(new.broker, place, self._some_or_all(copies[place]))
+        for place in new.logs.keys() - self._uncompacted:
+            wait_until(lambda place=place: new.logs[place].keys() - contents_of(new.broker, place).keys())
+        if (topic := f"{new.name}-stamped") in new.settings:
+            expect("a silent rule", "move", "plan", *self.ends, says=f"{topic} replaces or refuses the timestamps")
+            new.allow_timestamps(topic)
+
+    def _complete_forth(self):
+        forth, old, rng = self.forth, self.forth.cluster, self.forth.cluster.rng
+        if "loss" in self.events:
+            forth.check_run()
+            forth.check_losses()
+        # Some logs end with a marker or aborted records, whose offsets the new producers must not get.
+        old.begin(rng.sample(sorted(old.logs), rng.randint(1, len(old.logs))))
+        old.end(commits=rng.random() < 0.5)
+        forth.check_run()
+        forth.check_cutover()
+        self._delete_originals(forth.place, forth.first)
+
+    def _some_or_all(self, offsets):
+        rng = self.cluster.rng
+        return rng.choice([rng.choice(sorted(offsets)), max(offsets) + 1])
+
+    def _delete_originals(self, place, first):
+        old = self.forth.cluster
+        delete_records(old.broker, place, first)
+        old.logs[place] = {offset: content for offset, content in old.logs[place].items() if offset >= first}
+
+    def _write_at_old(self):
+        """A producer has stayed behind. Returns its records, which an ordinary run copies."""
+        old = self.forth.cluster
+        first = {place: max(old.logs[place]) + 1 for place in self._uncompacted}
+        old.begin(first)
+        old.end(commits=old.rng.random() < 0.5)
+        expect("a failed run", "move", "run", "--once", *self.forth.ends)
+        return {place: in_order(old.logs[place], offset) for place, offset in first.items()}
+
+    def _cutover(self, *kinds):
+        return ["move", "cutover", "--back", *(f"{self.cluster.name}-{kind}" for kind in kinds), *self.forth.ends]
+
+    def check_early_cutover(self):
+        """Only until a move back has taken up the topics. From then on, the group would get the records later."""
+        expect("an early cutover", *self._cutover(KINDS[0]), status=1, says="not read all records")
+
+    def check_cutover(self):
+        """Two groups have read on, up to a new record or the end. The others are still before a copy."""
+        new, old = self.cluster, self.cluster.old
+        readers, unread = new.rng.sample(KINDS, 2), {}
+        for kind, (place, offset) in old.groups.items():
+            if kind in readers:
+                first = self.first if place == self.place else 0
+                offset = self._some_or_all([each for each in new.logs[place] if each >= first])
+                create_group(new.broker, kind, f"{new.name}-{kind}", place, offset)
+                last, late = self._mixed.get(place, (-1, []))
+                kept = [each for each in late if offset <= last + 1 and each in old.logs[place].values()]
+                unread[kind] = in_order(new.logs[place], offset) + kept
+            else:
+                unread[kind] = in_order(old.logs[place], offset) + in_order(new.logs[place])
+        expect("a failed cutover", *self._cutover(*KINDS))
+        for kind, (place, _) in old.groups.items():
+            offset = offset_of_group(old.broker, kind, f"{new.name}-{kind}", place)
+            left = in_order(contents_of(self.target, place), offset)
+            assert not Counter(unread[kind]) - Counter(left), f"the {kind} group skips records"
+            # With another order on each side, that cannot be avoided.
+            assert place in self._mixed or left == unread[kind], f"the {kind} group repeats records"
+
+    def check_no_loop(self):
+        """What was copied back does not go to the new cluster again."""
+        broker = self.cluster.broker
+        before = {place: contents_of(broker, place) for place in self._uncompacted}
+        expect("a failed run", "move", "run", "--once", *self.forth.ends)
+        assert {place: contents_of(broker, place) for place in before} == before, "a loop"
+
+
 def begin_backup(cluster, folder, topics):
     """As if the command were killed after it has written the plan."""
     Backup(str(folder), ClientProperties(bootstrap_servers=cluster.broker.address), None, topics, 0)
@@ -310,6 +491,10 @@ def session(server):
 SEEDS = range(int(os.environ.get("CORRAL_MOVE_SEEDS", "1")))
 
 
+def soak(*values):
+    return pytest.param(*values, marks=pytest.mark.soak)
+
+
 @pytest.mark.parametrize("seed", SEEDS)
 def test_move(build, brokers, seed):
     move = Move(build(seed), brokers[1], keeps_offsets=seed % 3 == 2)
@@ -318,6 +503,21 @@ def test_move(build, brokers, seed):
     move.check_losses()
     move.check_cutover()
     move.check_new_log()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [*SEEDS, *(soak(seed) for seed in range(len(SEEDS), 6))])
+def test_move_back(build, brokers, seed):
+    events = random.Random(seed).sample(EVENTS, min(seed, 3))
+    back = MoveBack(Move(build(seed), brokers[1], keeps_offsets=seed % 3 != 2), events)
+    if back.forth.keeps_offsets or "early start" not in events:
+        back.check_early_cutover()
+    back.check_kills()
+    if "deleted originals" not in events:
+        # Otherwise `verify` rightly says that the old cluster lacks them.
+        back.check_losses()
+    back.check_cutover()
+    back.check_no_loop()
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -481,6 +681,41 @@ def cutover_drops_metadata(patch):
     patch.setattr(cutover, "commit", commit)
 
 
+def own_records_begin(patch, distance):
+    async def fetch(*arguments):
+        found = await opposite.fetch_copied_ends(*arguments)
+        return {each: start._replace(offset=start.offset + distance) for each, start in found.items()}
+
+    patch.setattr(worker, "fetch_copied_ends", fetch)
+
+
+def last_copies_return(patch):
+    own_records_begin(patch, -20)
+
+
+def first_own_records_count_as_copies(patch):
+    own_records_begin(patch, 20)
+
+
+def copiers_are_not_recognized(patch):
+    async def nobody(*_):
+        return set()
+
+    patch.setattr(loop_prevention.LoopPrevention, "returning", nobody)
+
+
+def cutover_leaves_records_behind(patch):
+    patch.setattr(cutover.Cutover, "_check_left_behind", lambda *_: None)
+
+
+def cutover_goes_to_the_start(patch):
+    patch.setattr(cutover, "resume", lambda *_, **__: 0)
+
+
+def cutover_goes_to_the_end(patch):
+    patch.setattr(cutover, "resume", lambda *_, **__: 1 << 30)
+
+
 def acls_seem_equal(patch):
     patch.setattr(znodes, "is_same_acl", lambda *_: True)
 
@@ -533,6 +768,31 @@ def test_bugs_of_move_are_found(build, brokers, monkeypatch, bug, topic, check, 
         command(*move.run)
     with pytest.raises(AssertionError, match=f"(?s)^{symptom}"):
         check(move)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("bug", "keeps_offsets", "check", "symptom"),
+    [
+        (first_own_records_count_as_copies, True, MoveBack.check_run, "other records"),
+        soak(last_copies_return, True, MoveBack.check_run, "duplicates"),
+        soak(copiers_are_not_recognized, False, MoveBack.check_run, "duplicates"),
+        soak(cutover_leaves_records_behind, True, MoveBack.check_early_cutover, "an early cutover"),
+        soak(records_are_committed_before_their_checkpoint, True, MoveBack.check_kills, "duplicates"),
+        soak(deleted_offsets_are_skipped, True, MoveBack.check_losses, "a silent loss"),
+        soak(open_transactions_are_ignored, True, MoveBack.check_losses, "a silent transaction"),
+        soak(cutover_goes_to_the_start, True, MoveBack.check_cutover, r"the \w+ group repeats records"),
+        soak(cutover_goes_to_the_end, True, MoveBack.check_cutover, r"the \w+ group skips records"),
+        soak(copiers_are_not_recognized, True, MoveBack.check_no_loop, "a loop"),
+    ],
+)
+def test_bugs_of_move_back_are_found(build, brokers, monkeypatch, bug, keeps_offsets, check, symptom):
+    back = MoveBack(Move(build(0, "plain"), brokers[1], keeps_offsets=keeps_offsets))
+    if check in (MoveBack.check_losses, MoveBack.check_cutover, MoveBack.check_no_loop):
+        command(*back.run)
+    bug(monkeypatch)
+    with pytest.raises(AssertionError, match=f"(?s)^{symptom}"):
+        check(back)
 
 
 @pytest.mark.slow

@@ -16,9 +16,11 @@ from corral.ops.processes.broker_program import API_VERSIONS
 from corral.system.settings.errors import ConfigError
 from corral.testing import Broker, ServerError, StartError, State
 from corral.testing.kafka.request_failures import error_response
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+    from pathlib import Path
 
 PATIENCE_S = 90.0
 
@@ -104,6 +106,28 @@ def test_aborted_transactions_are_left_out(broker: Broker) -> None:
         producer.flush(PATIENCE_S)
         end(PATIENCE_S)
     assert [each.value for each in broker.records("t")] == [b"yes"]
+
+
+def test_records_come_from_the_remote_tier_too(tmp_path: Path) -> None:
+    with Broker(
+        remote_log_storage_system_enable="true",
+        remote_log_storage_location=tmp_path.as_uri(),
+        remote_log_manager_task_interval_ms=50,
+        log_retention_check_interval_ms=50,
+        log_initial_task_delay_ms=0,
+    ) as broker:
+        broker.create_topic("t", remote_storage_enable="true", local_retention_ms=1, segment_bytes=1024)
+        producer = Producer({"bootstrap.servers": broker.address, "transactional.id": "x"})
+        producer.init_transactions(PATIENCE_S)
+        for number in range(6):
+            producer.begin_transaction()
+            producer.produce("t", bytes(600), str(number))
+            producer.flush(PATIENCE_S)
+            (producer.abort_transaction if number % 2 else producer.commit_transaction)(PATIENCE_S)
+        # The names of segments are their first offsets.
+        folder = broker.data_dir / "kafka" / "t-0"
+        wait_until(lambda: min((int(path.stem) for path in folder.glob("*.log")), default=0) >= 8)
+        assert [each.key for each in broker.records("t")] == [b"0", b"2", b"4"]
 
 
 def test_requests_fail_as_asked(broker: Broker) -> None:

@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import deque
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, cast
 
 from corral.kafka.controller.topics import TopicError
+from corral.kafka.log.results import AWAITED
 from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreatableTopicConfig
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.records.batch import read_records
 from corral.kafka.records.fetched import AbortedTransactions, whole_batches
 from corral.kafka.replication.coordinators import coordinator_partition
+from corral.system.errors import StorageError
 from corral.testing.errors import ServerError
 from corral.testing.kafka.program import FailingBroker
 from corral.testing.kafka.request_failures import Failure
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
+    from collections.abc import Collection
 
     from corral.kafka.replication.partition import Partition
     from corral.kafka.server.broker import Broker
@@ -27,6 +30,8 @@ if TYPE_CHECKING:
 _CHANGE_LIMIT_MS: Final = 20_000
 _READ_BYTES: Final = 1 << 20
 _READ_COMMITTED: Final = 1
+_STORE_LIMIT_S: Final = 20.0
+_STORE_POLL_S: Final = 0.002
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,22 +96,39 @@ async def records(program: BrokerProgram, topic: str, partitions: Collection[int
     found: list[StoredRecord] = []
     for number in sorted(broker.metadata.topics[topic].partitions if partitions is None else partitions):
         partition = broker.replicas.find(topic, number)
-        if partition is not None:
-            found += _committed_records(partition, number)
+        if partition is None:
+            continue
+        try:
+            async with asyncio.timeout(_STORE_LIMIT_S):
+                found += await _committed_records(partition)
+        except (StorageError, TimeoutError) as error:
+            reason = str(error) or f"the remote store has not sent them within {_STORE_LIMIT_S:.0f} s"
+            raise ServerError(f"cannot read the records of {topic}-{number}: {reason}") from None
     return found
 
 
-def _committed_records(partition: Partition, number: int) -> Iterator[StoredRecord]:
+async def _committed_records(partition: Partition) -> list[StoredRecord]:
     """Leave out the records of aborted transactions, as consumers with ``read_committed`` do."""
-    offset, end = partition.log.start_offset, partition.visible_end(_READ_COMMITTED)
-    transactions = AbortedTransactions(partition.log.aborted_transactions(offset, end))
-    while offset < end and (part := partition.read(offset, _READ_BYTES, end, at_least_one=True)).file is not None:
-        data = part.file.read(part.position, part.size)
+    found: list[StoredRecord] = []
+    offset, end = 0, partition.visible_end(_READ_COMMITTED)
+    # The start moves when the remote store has listed its segments, and with retention.
+    while (offset := max(offset, partition.start_offset)) < end:
+        part = partition.read(offset, _READ_BYTES, end, at_least_one=True)
+        if part is AWAITED:
+            await asyncio.sleep(_STORE_POLL_S)
+            continue
+        if part.file is None:
+            break
+        data, first = part.file.read(part.position, part.size), offset
+        transactions = AbortedTransactions(partition.aborted_transactions(first, end))
         for start, header in whole_batches(data):
             batch, offset = data[start : start + header.size], header.last_offset + 1
-            for each in () if transactions.hides(batch, header) else read_records(batch, header):
-                if each.offset >= partition.log.start_offset:
-                    yield StoredRecord(number, each.offset, each.timestamp, each.key, each.value, tuple(each.headers))
+            found += (
+                StoredRecord(partition.index, each.offset, each.timestamp, each.key, each.value, tuple(each.headers))
+                for each in (() if transactions.hides(batch, header) else read_records(batch, header))
+                if first <= each.offset < end
+            )
+    return found
 
 
 async def groups(program: BrokerProgram) -> dict[str, GroupInfo]:

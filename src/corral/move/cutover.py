@@ -20,8 +20,9 @@ from corral.move.group_offsets import commit, describe_unseen_groups, read_group
 from corral.move.groups import NotCopiedError, resume
 from corral.move.inventory import read_cluster, read_ends, read_topics
 from corral.move.losses import find_deleted, positions_of
-from corral.move.opposite import find_covered, read_opposite
-from corral.move.state import DOUBT, describe_losses, ordinary_topics
+from corral.move.opposite import READERS, find_covered, read_opposite
+from corral.move.own_losses import find_unbegun_losses
+from corral.move.state import DOUBT, UNPROVEN, describe_losses, ordinary_topics
 from corral.move.streams import read_internal_topics
 from corral.move.topic_settings import COPIED_BY
 
@@ -115,6 +116,7 @@ class Cutover:
             if not force:
                 self._check_left_behind(group, left_ends, forth, back, opened)
                 self._check_losses_back(moving, left_ends, forth, back)
+                self._check_own_losses(name, moving, left_ends)
         if not (self._is_back and force):
             internal_ends = {each: span for each, span in left_ends.items() if each.topic in internal}
             self._check_state(name, internal_ends, forth, back, opened)
@@ -241,6 +243,22 @@ class Cutover:
                     f"in the move from {self.leaving.bootstrap_servers} to {self.entering.bootstrap_servers}: {error};"
                     " or return without them with --force"
                 ) from None
+
+    def _check_own_losses(
+        self, group: str, offsets: Mapping[TopicPartition, int], ends: Mapping[TopicPartition, tuple[int, int]]
+    ) -> None:
+        """Raise NotYetError if the new cluster has deleted own records that are unread, and no move back has begun."""
+        behind = {each: offset for each, offset in offsets.items() if each in ends and offset < ends[each][0]}
+        if not behind:
+            return
+        state = with_client(self.entering, read_state).entries
+        for loss in find_unbegun_losses(self.leaving, self.entering, state, {topic for topic, _ in behind}, READERS):
+            if behind.get(loss.partition, loss.offsets.stop) >= loss.offsets.stop:
+                continue
+            message = f"in a move from {self.leaving.bootstrap_servers} to {self.entering.bootstrap_servers}: {loss}"
+            if loss.kind != UNPROVEN:
+                raise NotYetError(f"{message}; {group} has not read them: return without them with --force")
+            log.warning("%s", message)
 
     def _step(
         self,

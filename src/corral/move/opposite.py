@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
+from corral.kafka.protocol.partitions import EARLIEST
 from corral.move.checkpoints.bindings import find_conflicts
-from corral.move.checkpoints.topic import SLOTS, fetch_progress, read_state
+from corral.move.checkpoints.topic import SLOTS, fetch_entries, fetch_progress, read_state
 from corral.move.client import MoveClient, with_client
 from corral.move.copy.loop_prevention import LoopPrevention, moves_from
 from corral.move.copy.reading import find_uncopied
-from corral.move.own_start import OwnStart, find_own_start
+from corral.move.own_losses import Readers
+from corral.move.own_start import OwnStart, find_own_start, pass_hidden
 from corral.move.state import BINDING, DOUBT, PROMOTED, Loss, ordinary_topics, topics_given_at
 from corral.move.topic_settings import COPIED_BY
 
@@ -20,6 +22,22 @@ if TYPE_CHECKING:
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.checkpoints.ranges import OffsetMap
     from corral.move.inventory import Topic
+
+
+def _read_hidden_end(cluster: ClientProperties, partition: TopicPartition, end: int) -> range:
+    async def read(client: MoveClient) -> range:
+        offsets = range(await client.offset(partition, EARLIEST), end)
+        return range(await pass_hidden(client, partition, offsets, or_compacted=False), end)
+
+    return with_client(cluster, read)
+
+
+READERS: Final = Readers(
+    lambda cluster: with_client(cluster, read_state).entries,
+    lambda cluster: with_client(cluster, lambda client: fetch_entries(client, range(SLOTS), settled=True)).items(),
+    _read_hidden_end,
+)
+"""For :mod:`corral.move.own_losses`."""
 
 
 async def _fetch_opposite(

@@ -61,14 +61,14 @@ async def find_own_start(
     shared = range(max(begin, oldest), min(end, last))
     # Compaction removes aborted records, too. Without later records, the only others that it can have removed at the
     # end are tombstones and what they have deleted, and it does no harm if their copies return.
-    start = await _pass_hidden(target, partition, shared, or_compacted=newest == end)
+    start = await pass_hidden(target, partition, shared, or_compacted=newest == end)
     if start <= first:
         return OwnStart(start)
     if start <= spans[0].start:
         return OwnStart(0)
     original = await _read(target, partition, start - 1) if start > oldest else None
     if original is None:
-        proven = await _pass_hidden(target, partition, range(shared.start, start), or_compacted=True)
+        proven = await pass_hidden(target, partition, range(shared.start, start), or_compacted=True)
         doubtful = range(proven if proven > oldest else begin, start)
         if await find_uncopied(source.properties, loop_prevention, partition, doubtful) is not None:
             return OwnStart(start, doubtful)
@@ -85,7 +85,7 @@ async def _has(client: MoveClient, partition: TopicPartition) -> bool:
     return partition.partition < len(topic.partitions)
 
 
-async def _pass_hidden(client: MoveClient, partition: TopicPartition, offsets: range, *, or_compacted: bool) -> int:
+async def pass_hidden(client: MoveClient, partition: TopicPartition, offsets: range, *, or_compacted: bool) -> int:
     """Where the markers and aborted records begin that these offsets end with. The steps grow, as they may be many."""
     start, step = offsets.stop, 1
     while step and start > offsets.start:

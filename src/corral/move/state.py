@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from corral.kafka.admin.identity import Identity
 from corral.kafka.protocol.partitions import TopicPartition
+from corral.kafka.records.batch import NO_PRODUCER
 from corral.move.errors import MoveError
 from corral.move.inventory import PROGRESS_TOPIC, is_glob
 
@@ -43,6 +44,7 @@ PROMOTED: Final = "promoted"
 SETTINGS: Final = "settings"
 STARTS: Final = "starts"
 TIME_RULES: Final = "time-rules"
+UNPROVEN: Final = "unproven"
 WORKER: Final = "worker"
 
 REPORT_S: Final = 5.0
@@ -126,6 +128,12 @@ def topics_of_move(state: Entries, move: str, topics: Sequence[str]) -> list[str
 def sources_of(state: Entries, move: str) -> set[str | None]:
     """The ids of the clusters that a move has copied from."""
     return {value["from"] for key, value in state.items() if key[0] == PRODUCER and value["move"] == move}
+
+
+def copiers_of(state: Entries, move: str) -> tuple[bool, bool]:
+    """Whether a move has begun to make copies that keep their offsets, and whether ordinary ones."""
+    producers = {int(key[1]) for key, value in state.items() if key[0] == PRODUCER and value["move"] == move}
+    return NO_PRODUCER in producers, bool(producers - {NO_PRODUCER})
 
 
 def topics_given_at(state: Entries, topics: Collection[str], source_id: str | None) -> dict[str, list[str]]:
@@ -216,6 +224,8 @@ class Loss(NamedTuple):
     """LOST_TOPIC if the whole topic is gone. If no run has seen where it ended, ``offsets`` has only a start.
 
     DOUBT if the source has the records, but a move back cannot tell them from copies.
+
+    UNPROVEN if they were deleted before a move back began, and may have had only copies. That is only a warning.
     """
 
     def key(self, kind: str, move: str) -> tuple[str, ...]:
@@ -228,6 +238,12 @@ class Loss(NamedTuple):
                 f"{self.partition}: the new cluster's offsets {self.offsets[0]} to {self.offsets[-1]} count as copies,"
                 " and the old cluster has no originals left to prove it. If an earlier release has promoted the topic"
                 " and it had transactions, the last of them may be new records that are passed over"
+            )
+        if self.kind == UNPROVEN:
+            return (
+                f"{self.partition}: the source deleted offsets {self.offsets[0]} to {self.offsets[-1]} before the move"
+                " back began, and the checkpoints do not tell whether all of them were copies. If producers wrote"
+                " records there, the target lacks those"
             )
         if not self.offsets:
             return (
@@ -263,6 +279,7 @@ def describe_losses(
 ) -> list[str]:
     """Errors for the losses that the user has not accepted, and the next step. ``found`` may have unrecorded ones."""
     recorded = {key: stop for key, stop in state.items() if key[0] in (LOSS, LOST_TOPIC) and stop is not None}
+    found = [loss for loss in found if loss.kind != UNPROVEN]
     new = [loss for loss in found if recorded.get(loss.key(loss.kind, move), -1) < loss.offsets.stop and concerns(loss)]
     errors = [str(loss) for loss in (*filter(concerns, losses_in(state, move, patterns)), *new)]
     first = f"let `corral move run --name {move}` record the loss, then " if new else ""
@@ -273,6 +290,15 @@ def describe_losses(
 def describe_accepted(state: Entries, move: str, patterns: Collection[str]) -> list[str]:
     """Warnings for the losses that the user has accepted."""
     return [f"{loss} (accepted)" for loss in losses_in(state, move, patterns, accepted=True)]
+
+
+def describe_unproven(state: Entries, move: str, patterns: Collection[str]) -> list[str]:
+    """Warnings for deleted offsets that may have had only copies from the target."""
+    return [
+        str(Loss(TopicPartition(topic, int(partition)), range(int(start), stop), UNPROVEN))
+        for (topic, partition, start), stop in state_of(state, UNPROVEN, move).items()
+        if _matching([topic], patterns)
+    ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -336,11 +362,11 @@ def all_suspended_rules(state: Entries) -> dict[str, dict[str, str | None]]:
 
 
 def history(state: Entries, move: str, topics: Collection[str], patterns: Collection[str]) -> list[str]:
-    """Warnings about accepted losses, and about what earlier runs have left unfinished.
+    """Warnings about accepted and unproven losses, and about what earlier runs have left unfinished.
 
     The ``patterns`` also match topics that the source does not have any more.
     """
-    warnings = describe_accepted(state, move, patterns)
+    warnings = [*describe_accepted(state, move, patterns), *describe_unproven(state, move, patterns)]
     if not reports_in(state, move):
         warnings += [
             f"{topic} lacks its rules at the target ({', '.join(rules)}) because a run was killed: run it again"

@@ -17,7 +17,9 @@ from corral.move.copy.reading import ReadOptions, reading
 from corral.move.errors import MoveError
 from corral.move.inventory import describe_open, read_ends, read_settled_ends, read_topics
 from corral.move.losses import find_losses
-from corral.move.state import describe_losses, history, reports_in, topics_of_move
+from corral.move.opposite import READERS
+from corral.move.own_losses import find_unbegun_losses
+from corral.move.state import UNPROVEN, describe_losses, history, reports_in, topics_of_move
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -67,8 +69,10 @@ class Status:
             lambda: copied_until_of(read_progress(self._target, self._name)),
             lambda: with_client(self._source, read_state).entries,
         )
+        found += find_unbegun_losses(self._source, self._target, self._state, self.topics, READERS)
         return [
             *history(self._state, self._name, self.topics, self._patterns),
+            *(str(loss) for loss in found if loss.kind == UNPROVEN),
             *describe_losses(self._state, self._name, self._patterns, found),
         ]
 

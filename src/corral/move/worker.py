@@ -50,7 +50,8 @@ from corral.move.inventory import (
     read_settled_ends,
 )
 from corral.move.losses import find_gone, lost_with, positions_of
-from corral.move.opposite import fetch_copied_ends, find_created, find_unpromoted
+from corral.move.opposite import READERS, fetch_copied_ends, find_created, find_unpromoted
+from corral.move.own_losses import find_own_losses
 from corral.move.plan import make_plan, prepare_target
 from corral.move.sharing import Alone, Shared, worker_name
 from corral.move.state import (
@@ -58,6 +59,7 @@ from corral.move.state import (
     ENDED,
     LOST_TOPIC,
     REPORT_S,
+    UNPROVEN,
     Loss,
     Report,
     begun_topics,
@@ -65,6 +67,7 @@ from corral.move.state import (
     choose_starts,
     describe_accepted,
     describe_losses,
+    describe_unproven,
     losses_in,
     open_topics,
     ordinary_topics,
@@ -237,7 +240,7 @@ class Worker:
             state, _ = await read_state(target)
             await accept_losses(target, self._name, losses_in(state, self._name, self._patterns))
         state, _ = await read_state(target)
-        for describe in (describe_accepted, describe_losses):
+        for describe in (describe_accepted, describe_unproven, describe_losses):
             for message in describe(state, self._name, self._patterns):
                 log.warning("%s", message)
 
@@ -453,8 +456,15 @@ class Worker:
             if each.topic not in self._conflicts
         }
         chosen = choose_starts(state, self._name, firsts, self._source_id)
+        stored = starts_in(state, self._name)
+        new = {each: start for each, start in chosen.items() if each not in stored and each not in checkpoints}
+        # Before the starts, because no later run looks below those.
+        losses = await asyncio.to_thread(find_own_losses, self._source, self._target, new, READERS)
+        await write_losses(target, self._name, losses)
+        for loss in losses:
+            log.log(logging.WARNING if loss.kind == UNPROVEN else logging.ERROR, "%s", loss)
         starts = {each: max(start, self._copied_ends.get(each, 0)) for each, start in chosen.items()}
-        changed = {topic for (topic, _), _ in starts.items() - starts_in(state, self._name).items()}
+        changed = {topic for (topic, _), _ in starts.items() - stored.items()}
         await write_starts(target, self._name, {each: start for each, start in starts.items() if each.topic in changed})
         return starts
 

@@ -74,6 +74,10 @@ def endpoint(broker):
     return ClientProperties(bootstrap_servers=broker.address)
 
 
+def end_of(broker, topic):
+    return read_ends(endpoint(broker), read_topics(endpoint(broker), [topic]).values())[topic, 0][1]
+
+
 def lag(brokers, name):
     (row,) = [json.loads(line) for line in move(brokers, name, "status", "--json").splitlines() if line[0] == "{"]
     return row["lag"], row["lag_is_exact"]
@@ -406,6 +410,64 @@ def test_a_group_does_not_return_past_records_that_the_move_back_has_lost(broker
     delete_records(target, ("returning", 0), 9)
     assert "the source deleted offsets 0 to 8" in move(brokers, "returning", *back, status=1)
     move(brokers, "returning", *back, "--force")
+
+
+@pytest.mark.parametrize(("name", "keeps_offsets"), [("hole-plain", False), ("hole-kept", True)])
+def test_own_records_that_were_deleted_before_a_move_back_are_lost(brokers, name, keeps_offsets):
+    source, target = brokers
+    topics = own, copies, empty = [f"{name}-{each}" for each in ("own", "copies", "empty")]
+    for topic in topics:
+        source.create_topic(topic)
+    for _ in range(2):
+        write(source, own, range(3))
+        write(source, copies, range(3))
+        move(brokers, name, "run", "--once", *(["--keep-offsets"] if keeps_offsets else []))
+    if keeps_offsets:
+        move(brokers, name, "promote")
+        wait_until(lambda: not any(settings_of(target, topic).get(COPIED_BY) for topic in topics))
+    # Each run of an ordinary move has written a marker.
+    end = 6 if keeps_offsets else 8
+    wait_until(lambda: (end_of(target, own), end_of(target, copies)) == (end, end))
+    for topic in topics:
+        write(target, topic, "abc")
+    for topic, first in ((own, end + 1), (copies, end), (empty, 2)):
+        delete_records(target, (topic, 0), first)
+    create_group(target, "classic", name, (empty, 0), 1)
+    delete_records(target, (empty, 0), 3)
+    assert "offsets 0 to 2 before they were copied" in move(brokers, name, "cutover", name, "--back", status=1)
+    back = partial(move, brokers[::-1], name)
+    for output in (back("status"), back("verify", status=1), back("run", "--once", status=1), back("verify", status=1)):
+        assert f"{own}-0: the source deleted offsets {end} to {end} before they were copied" in output
+        assert f"{empty}-0: the source deleted offsets 0 to 2 before they were copied" in output
+        assert f"{copies}-0: the source deleted" not in output
+    back("run", "--once", "--accept-losses")
+    back("verify")
+    assert [record.value for record in source.records(own)[6:]] == [b"b", b"c"]
+    # What has come back is no loss for a move with another name.
+    delete_records(target, (copies, 0), end + 3)
+    ends = "--from", target.address, "--to", source.address, "--topic", copies
+    assert "deleted" not in command("move", "run", "--once", *ends, "--name", f"{name}-second")
+
+
+def test_deleted_offsets_that_may_have_had_aborted_copies_are_a_warning(brokers, monkeypatch, caplog):
+    source, target = brokers
+    source.create_topic("unproven")
+    write(source, "unproven", range(3))
+    move(brokers, "unproven", "run", "--once")
+    write(source, "unproven", range(3, 5))
+
+    async def fail(_):
+        raise MoveError("killed")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Writer, "commit", fail)
+        move(brokers, "unproven", "run", "--once", status=1)
+    move(brokers, "unproven", "run", "--once")
+    wait_until(lambda: end_of(target, "unproven") == 10)
+    delete_records(target, ("unproven", 0), 10)
+    warning = "unproven-0: the source deleted offsets 4 to 6 before the move back began"
+    assert warning in move(brokers[::-1], "unproven", "run", "--once") + caplog.text
+    assert warning in move(brokers[::-1], "unproven", "verify")
 
 
 def test_copies_with_their_offsets_do_not_return_to_a_move_back_that_began_before_them(brokers):
@@ -909,7 +971,7 @@ def write_with_hidden_end(broker, topic):
         producer.begin_transaction()
         write(broker, topic, range(2), producer)
         end()
-    wait_until(lambda: read_ends(endpoint(broker), read_topics(endpoint(broker), [topic]).values())[topic, 0][1] == 6)
+    wait_until(lambda: end_of(broker, topic) == 6)
 
 
 @pytest.mark.parametrize(("count", "between"), [(6, "keeping"), (4, "late")])

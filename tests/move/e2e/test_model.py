@@ -18,7 +18,6 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 import pytest
-from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartition
 from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
@@ -34,10 +33,9 @@ from corral.move.verify import comparing
 from corral.move.verify import run as verifying
 from corral.ops.backup import appending, archive, plan, records, restoring, znodes
 from corral.ops.backup.saving import Backup
-from corral.testing import Broker, Server, StoredRecord
+from corral.testing import Broker, Server
 from tests.support.kafka.random_cluster import (
     KINDS,
-    LIMIT_S,
     RandomCluster,
     command,
     contents_of,
@@ -236,31 +234,6 @@ class Move:
         expect("an unseen change of the log", *self.verify, status=1, says=f"{topic}-0: DIFFERENT")
 
 
-class WithTiers:
-    """A broker whose ``records`` include those in the remote store. Its own method reads only the local log."""
-
-    def __init__(self, broker):
-        self._broker, self.address = broker, broker.address
-
-    def records(self, topic):
-        if not topic.endswith("tiered"):
-            return self._broker.records(topic)
-        found, unfinished = [], set(range(self._broker.topics()[topic]))
-        settings = {"group.id": "model", "enable.auto.commit": False, "enable.partition.eof": True}
-        with Consumer({"bootstrap.servers": self.address, "fetch.wait.max.ms": 10, **settings}) as consumer:
-            consumer.assign([TopicPartition(topic, index, OFFSET_BEGINNING) for index in unfinished])
-            while unfinished:
-                each = consumer.poll(LIMIT_S)
-                assert each is not None, f"nothing comes from {topic}"
-                if each.error():
-                    assert each.error().code() == KafkaError._PARTITION_EOF, each.error()
-                    unfinished.discard(each.partition())
-                    continue
-                content = each.timestamp()[1], each.key(), each.value(), tuple(each.headers() or ())
-                found.append(StoredRecord(each.partition(), each.offset(), *content))
-        return found
-
-
 class NewCluster(RandomCluster):
     """The target of a move after the producers have moved. ``logs`` has only the records that they write there."""
 
@@ -298,14 +271,14 @@ EVENTS = ("loss", "early start", "late records", "mixed records", "deleted origi
 class MoveBack(Move):
     """Completes a move, lets the producers write at its target, and then has the checks of a move in reverse.
 
-    ``events`` has those of EVENTS that happen on the way.
+    ``events`` has those of EVENTS that happen on the way, and may have "deleted own records".
     """
 
     def __init__(self, forth, events=()):
         old = forth.cluster
         self.forth, self.events = forth, events
         self._complete_forth()
-        super().__init__(NewCluster(old, forth.target), WithTiers(old.broker))
+        super().__init__(NewCluster(old, forth.target), old.broker)
         new = self.cluster
         self._uncompacted = [place for place in new.logs if not place[0].endswith("compact")]
         self._mixed = {}
@@ -334,6 +307,29 @@ class MoveBack(Move):
         if (topic := f"{new.name}-stamped") in new.settings:
             expect("a silent rule", "move", "plan", *self.ends, says=f"{topic} replaces or refuses the timestamps")
             new.allow_timestamps(topic)
+        if "deleted own records" in events:
+            self._lose_own_records()
+
+    def _lose_own_records(self):
+        """Some of them are deleted before a run of the move back has seen them."""
+        new = self.cluster
+        place = new.rng.choice([each for each in self._uncompacted if each != self.place])
+        # Behind all copies, so that the checkpoints prove it.
+        before = max(contents_of(new.broker, place))
+        new.write()
+        first = new.rng.choice(sorted(offset for offset in new.logs[place] if offset > before)[1:])
+        delete_records(new.broker, place, first)
+        new.logs[place] = {offset: content for offset, content in new.logs[place].items() if offset >= first}
+        self._lost = place, first
+
+    def check_own_losses(self):
+        (topic, index), first = self._lost
+        loss = rf"Error: {topic}-{index}: the source deleted offsets \d+ to {first - 1} before they were copied"
+        for arguments in (self.verify, self.run, self.verify):
+            output = expect("a silent hole", *arguments, status=1)
+            assert re.search(loss, output), f"a silent hole: {output}"
+            assert len(set(re.findall(r"(\S+): .* before they were copied", output))) == 1, f"a false alarm: {output}"
+        self.check_run("--accept-losses")
 
     def _complete_forth(self):
         forth, old, rng = self.forth, self.forth.cluster, self.forth.cluster.rng
@@ -509,9 +505,14 @@ def test_move(build, brokers, seed):
 @pytest.mark.parametrize("seed", [*SEEDS, *(soak(seed) for seed in range(len(SEEDS), 6))])
 def test_move_back(build, brokers, seed):
     events = random.Random(seed).sample(EVENTS, min(seed, 3))
+    # Not drawn with the others, so that both kinds of move have it.
+    events += ["deleted own records"] if seed % 2 == 0 else []
     back = MoveBack(Move(build(seed), brokers[1], keeps_offsets=seed % 3 != 2), events)
     if back.forth.keeps_offsets or "early start" not in events:
         back.check_early_cutover()
+    if "deleted own records" in events:
+        back.check_own_losses()
+        back.cluster.write()
     back.check_kills()
     if "deleted originals" not in events:
         # Otherwise `verify` rightly says that the old cluster lacks them.

@@ -37,5 +37,5 @@ def verify(
         different += not verdict.is_same
     errors += [f"partitions that are not the same: {different}"] if different else []
     # After the comparison, which does not see what the source has deleted meanwhile.
-    losses = read_losses(source, target, scope.state, name, given, wait)
+    losses = read_losses(source, target, scope, name, given, wait)
     report(scope.warnings, [*errors, *scope.errors, *losses])

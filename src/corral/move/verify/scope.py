@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 from fnmatch import fnmatchcase
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
@@ -22,8 +23,10 @@ from corral.move.inventory import (
     read_topics,
 )
 from corral.move.losses import find_losses
+from corral.move.own_losses import Readers, find_unbegun_losses
 from corral.move.state import (
     STATE_PARTITION,
+    UNPROVEN,
     decode_state,
     describe_losses,
     history,
@@ -42,6 +45,8 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
     from corral.move.inventory import Topic
     from corral.move.state import Entries, Spans
+
+log = logging.getLogger("corral.move")
 
 
 class Scope(NamedTuple):
@@ -84,7 +89,7 @@ def read_scope(source: ClientProperties, target: ClientProperties, move: str, pa
 def read_losses(
     source: ClientProperties,
     target: ClientProperties,
-    state: Entries,
+    scope: Scope,
     move: str,
     patterns: Sequence[str] | None,
     wait_s: float,
@@ -93,6 +98,7 @@ def read_losses(
 
     No comparison finds those, so this asks the move. Its answer can only add errors to those of the comparison.
     """
+    state = scope.state
     is_all_own = patterns is None and patterns_in(state, move)
     moves = {move: ["*"]} if is_all_own else moves_with(state, move, patterns or ["*"])
     newer: Entries = {}
@@ -109,12 +115,19 @@ def read_losses(
         newer = _read_state(target)
         return positions
 
+    unbegun = scope.topics.keys() - taken_topics(state)
+    returning = returning_topics(source, target, unbegun) if unbegun else ()
+    read = Readers(_read_state, lambda cluster: dict(_read_records(cluster, range(STATE_PARTITION), wait_s)).items())
+    own = find_unbegun_losses(source, target, state, returning, read)
+    for loss in own:
+        if loss.kind == UNPROVEN:
+            log.warning("%s", loss)
     errors = []
     for name, topics in moves.items():
         found = find_losses(
             source, target, state, name, topics, partial(read_checkpoints, name), partial(_read_state, source)
         )
-        errors += describe_losses(newer or state, name, topics, found)
+        errors += describe_losses(newer or state, name, topics, [*found, *own] if name == move else found)
     return errors
 
 

@@ -81,6 +81,26 @@ def test_a_task_is_run_once_and_taken_over(server: Server, tmp_path: Path) -> No
     play(server, tmp_path / "key", scenario)
 
 
+def test_a_worker_that_ends_keeps_a_task_until_its_run_has_stopped(
+    server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def scenario(scene: Scene) -> None:
+        stopping: asyncio.Queue[Run] = asyncio.Queue()
+        monkeypatch.setattr(Run, "stop", lambda run: stopping.put_nowait(run))  # noqa: PLW0108
+        await scene.registry.create("shop", SETTINGS)
+        await scene.start("one")
+        await scene.until("shop", lambda task: task.state is State.RUNNING)
+        await scene.registry.pause("shop")
+        run = await stopping.get()
+        scene.workers["one"].cancel()
+        seen = {(await scene.registry.get("shop")).workers for _ in range(10)}
+        run.stopped.set()
+        await asyncio.wait([scene.workers.pop("one")])
+        assert seen == {("one",)}
+
+    play(server, tmp_path / "key", scenario)
+
+
 @pytest.mark.parametrize("znode", ["", "/control", "/lastCommit"])
 def test_a_newer_format_is_neither_run_nor_changed(
     server: Server, tmp_path: Path, znode: str, caplog: pytest.LogCaptureFixture

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 import corral
+from corral.recipes.locks.lock import QueueContender
 from corral.recipes.ownership import OwnershipLostError
 from corral.recipes.workers.cold_standby import ColdStandby
 from corral.recipes.workers.standby import HotStandby, Instance, InstanceState, instances, register_task
@@ -313,6 +314,91 @@ def test_a_cold_worker_rests_after_a_failure_and_tells(zookeeper_shared: Address
             async with running(worker.run()):
                 await asyncio.wait_for(is_second.wait(), PATIENCE_S)
             assert [(name, str(error)) for name, error in failures] == [("orders", "no more")]
+
+    asyncio.run(main())
+
+
+async def round_trips(zk: Client) -> None:
+    """Enough of them for a release that has begun to be done."""
+    for _ in range(10):
+        await zk.exists("/")
+
+
+def test_a_second_limit_lets_the_work_clean_up(zookeeper_shared: Address) -> None:
+    async def main() -> None:
+        log, is_clean = Log(), asyncio.Event()
+
+        async def work(execution: Execution) -> None:
+            try:
+                await log.work(execution)
+            finally:
+                await is_clean.wait()
+                execution.report(b"clean")
+
+        async with corral.connect(zookeeper_shared) as zk:
+            await register_task(zk, TASK)
+            worker = ColdStandby(zk, "/tasks", work)
+            async with running(worker.run()):
+                await log.next()
+                worker.limit(0)
+                await log.ended()
+                worker.limit(0)
+                await round_trips(zk)
+                claims = await zk.get_children(f"{TASK}/instances")
+                is_clean.set()
+            assert len(claims) == 1
+            assert (await zk.get(f"{TASK}/lastCommit")).data == b"clean"
+
+    asyncio.run(main())
+
+
+def test_a_second_cancellation_keeps_the_claim_until_the_work_has_ended(zookeeper_shared: Address) -> None:
+    async def main() -> None:
+        log = Log()
+
+        async def work(execution: Execution) -> None:
+            for _ in range(3):
+                with suppress(asyncio.CancelledError):
+                    await log.work(execution)
+
+        async with corral.connect(zookeeper_shared) as zk:
+            await register_task(zk, TASK)
+            async with running(HotStandby(zk, TASK, work).run()) as run:
+                for _ in range(2):
+                    await log.next()
+                    run.cancel()
+                await round_trips(zk)
+                claims = await zk.get_children(f"{TASK}/instances")
+                log.may_end.set()
+                await asyncio.wait([run])
+            assert (len(claims), run.cancelled()) == (1, True)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_claimed", [False, True])
+def test_a_limit_counts_for_a_task_that_is_being_taken(
+    zookeeper_shared: Address, monkeypatch: pytest.MonkeyPatch, is_claimed: bool
+) -> None:
+    async def main() -> None:
+        try_acquire, is_taken = QueueContender.try_acquire, asyncio.Event()
+
+        async def limited(contender: QueueContender) -> object:
+            held = await try_acquire(contender)
+            if is_claimed:
+                asyncio.get_running_loop().call_soon(worker.limit, 0)
+            else:
+                worker.limit(0)
+            is_taken.set()
+            return held
+
+        monkeypatch.setattr(QueueContender, "try_acquire", limited)
+        async with corral.connect(zookeeper_shared) as zk:
+            await register_task(zk, TASK)
+            worker = ColdStandby(zk, "/tasks", Log().work)
+            async with running(worker.run()):
+                await asyncio.wait_for(is_taken.wait(), PATIENCE_S)
+                await until_children(zk, f"{TASK}/instances", 0)
 
     asyncio.run(main())
 

@@ -237,9 +237,7 @@ class _Work:
         finally:
             run.stop()
             # The thread must have ended before another one begins, or another worker takes the task.
-            await asyncio.wait({running})
-            if not running.cancelled():
-                running.exception()
+            await _wait_for_thread(running)
 
     def _take(self, status: Status) -> None:
         """The run has reported something."""
@@ -363,6 +361,18 @@ def _in_thread(call: Callable[[], None], name: str) -> asyncio.Future[None]:
 
     threading.Thread(target=work, name=name, daemon=True).start()
     return ended
+
+
+async def _wait_for_thread(running: asyncio.Future[None]) -> None:
+    """Also if the task is cancelled meanwhile. A second cancellation, as at the end of the process, gives up."""
+    running.add_done_callback(asyncio.Future.exception)
+    try:
+        await asyncio.wait({running})
+    except asyncio.CancelledError:
+        task = asyncio.current_task()
+        if task is not None and task.cancelling() == 1:
+            await asyncio.wait({running})
+        raise
 
 
 def _exception_of(running: asyncio.Future[None]) -> Exception | None:

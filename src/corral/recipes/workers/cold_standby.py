@@ -90,6 +90,7 @@ class ColdStandby:
         self._acl = acl
         self._random = random if random is not None else Random()
         self._running: dict[str, asyncio.Task[None]] = {}
+        self._releasing: set[str] = set()
         self._paused: dict[str, asyncio.TimerHandle] = {}
         self._reconciler = Reconciler(zk, self._scan, f"worker for {group}")
 
@@ -104,9 +105,7 @@ class ColdStandby:
     def limit(self, capacity: int | None) -> None:
         """Run at most this number of tasks from now on; None: any number. Those above it are released for others."""
         self._capacity = capacity
-        if capacity is not None:
-            for task in list(self._running.values())[capacity:]:
-                task.cancel()
+        self._release_above(capacity)
         self._reconciler.wake()
 
     async def run(self) -> None:
@@ -119,8 +118,7 @@ class ColdStandby:
         try:
             await self._reconciler.start(lambda: False)
         finally:
-            for task in self._running.values():
-                task.cancel()
+            self._release_above(0)
             if self._running:
                 await asyncio.wait(self._running.values())
             for timer in self._paused.values():
@@ -143,6 +141,8 @@ class ColdStandby:
                 task = asyncio.create_task(self._run(name, held), name=f"task {self._path(name)}")
                 self._running[name] = task
                 task.add_done_callback(lambda _, name=name: self._leave(name))  # type: ignore[misc]
+                # The limit may have been lowered while the claim was made.
+                self._release_above(self._capacity)
 
     async def _tasks(self) -> list[str]:
         try:
@@ -187,6 +187,14 @@ class ColdStandby:
             self._pause(name)
             self._failed.publish((name, error))
 
+    def _release_above(self, capacity: int | None) -> None:
+        """Cancel each task only once: a second cancellation would interrupt the work while it cleans up."""
+        staying = [name for name in self._running if name not in self._releasing]
+        for name in staying[capacity:] if capacity is not None else ():
+            self._releasing.add(name)
+            # A task that is cancelled before its first step never runs, and would keep its claim.
+            asyncio.get_running_loop().call_soon(self._running[name].cancel)
+
     def _pause(self, name: str) -> None:
         def again() -> None:
             del self._paused[name]
@@ -196,4 +204,5 @@ class ColdStandby:
 
     def _leave(self, name: str) -> None:
         del self._running[name]
+        self._releasing.discard(name)
         self._reconciler.wake()

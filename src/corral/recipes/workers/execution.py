@@ -208,17 +208,33 @@ async def run_task(zk: Client, task: str, held: Held, work: Work, interval: floa
         try:
             await asyncio.wait({worker, timer}, return_when=asyncio.FIRST_COMPLETED)
         finally:
-            for each in (timer, worker):
-                each.cancel()
-            await asyncio.wait({timer, worker})
+            cancellation = await _cancel_and_wait((timer, worker))
             # Read both exceptions: asyncio reports those that were never read.
             failures = [each.exception() for each in (timer, worker) if not each.cancelled()]
             await execution.flush()
+            if cancellation is not None:
+                raise cancellation
         for failure in failures:
             if failure is not None:
                 raise failure
         worker.result()
         await execution.finish()
+
+
+async def _cancel_and_wait(tasks: Sequence[asyncio.Task[None]]) -> asyncio.CancelledError | None:
+    """A cancellation of this call is passed on to the tasks, and returned when they have ended.
+
+    Raising it at once would release the claim while the work still runs.
+    """
+    cancellation = None
+    while not all(each.done() for each in tasks):
+        for each in tasks:
+            each.cancel()
+        try:
+            await asyncio.wait(tasks)
+        except asyncio.CancelledError as error:
+            cancellation = error
+    return cancellation
 
 
 async def _run(work: Work, execution: Execution) -> None:

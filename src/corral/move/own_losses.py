@@ -23,6 +23,7 @@ from corral.move.state import (
     begun_topics,
     copiers_of,
     ordinary_topics,
+    state_of,
     taken_topics,
     topics_given_at,
 )
@@ -63,6 +64,8 @@ class _Copies:
 
     stretches: list[_Stretch] = field(default_factory=list)
     copied_until: int = 0
+    last_original: int = -1
+    """The offset of the newest record that has a copy."""
 
     @property
     def end(self) -> int:
@@ -81,6 +84,8 @@ class _Opposite(NamedTuple):
     """Whether a promotion has completed the checkpoints. That of the first release has not."""
     has_transactions: bool
     """Whether the move has made ordinary copies, of any topic."""
+    has_lost_end: bool
+    """Whether originals after its last copy were deleted before it could copy them."""
 
     def others(self, originals_end: int, first: int) -> Iterator[tuple[str, range]]:
         """The offsets without copies and their markers: LOSS if the move cannot have written anything there.
@@ -96,6 +101,8 @@ class _Opposite(NamedTuple):
             end = each.stop
         # Aborted copies are made again, so none is behind the last checkpoint of a move that has copied everything.
         is_final = originals_end <= self.copies.copied_until or (self.is_promoted and not self.has_transactions)
+        # They are not made again if their originals are lost.
+        is_final &= not (self.has_transactions and self.has_lost_end)
         # In a partition that was empty at its promotion, ordinary copies can pass for kept ones.
         may_be_marker = self.has_transactions and end == self.kept_end and 0 < end == first - 1
         is_proven = is_final and not may_be_marker and (self.is_created or end > 0)
@@ -159,12 +166,15 @@ def _read_opposite(
     for name, progress in moves.items():
         topics, created = {topic for topic, _ in progress}, ordinary_topics(state, name)
         keeps_offsets, has_transactions = copiers_of(state, name)
+        lost = [(TopicPartition(topic, int(at)), stop) for (topic, at, _), stop in state_of(state, LOSS, name).items()]
+        lost_ends = {each for each, stop in lost if stop - 1 > progress.get(each, _Copies()).last_original}
         for each in partitions:
             if each.topic in topics:
                 copies, is_promoted = progress.get(each, _Copies()), (PROMOTED, name, each.topic) in state
                 keeps = is_promoted or (keeps_offsets and each.topic not in created)
                 kept_end = next((stretch.stop for stretch in copies.stretches[:1] if keeps and stretch.is_same), None)
-                move = _Opposite(copies, keeps or each.topic in created, kept_end, is_promoted, has_transactions)
+                is_created = keeps or each.topic in created
+                move = _Opposite(copies, is_created, kept_end, is_promoted, has_transactions, each in lost_ends)
                 found.setdefault(each, []).append(move)
     return found
 
@@ -201,6 +211,8 @@ def _read_moves(
             copied_until, *transactions = json.loads(value)
             copies = found[name][TopicPartition(topic, index)]
             copies.copied_until = max(copies.copied_until, copied_until)
+            lasts = (original + length - 1 for ranges in transactions for original, _, length in ranges)
+            copies.last_original = max([copies.last_original, *lasts])
             copies.stretches += (
                 _Stretch(start, start + length, original == start, number == 0)
                 for ranges in transactions

@@ -449,25 +449,30 @@ def test_own_records_that_were_deleted_before_a_move_back_are_lost(brokers, name
     assert "deleted" not in command("move", "run", "--once", *ends, "--name", f"{name}-second")
 
 
-def test_deleted_offsets_that_may_have_had_aborted_copies_are_a_warning(brokers, monkeypatch, caplog):
+@pytest.mark.parametrize(("name", "end"), [("unproven", 10), ("aborted-lost", 7)])
+def test_deleted_offsets_that_may_have_had_aborted_copies_are_a_warning(brokers, monkeypatch, caplog, name, end):
     source, target = brokers
-    source.create_topic("unproven")
-    write(source, "unproven", range(3))
-    move(brokers, "unproven", "run", "--once")
-    write(source, "unproven", range(3, 5))
+    source.create_topic(name)
+    write(source, name, range(3))
+    move(brokers, name, "run", "--once")
+    write(source, name, range(3, 5))
 
     async def fail(_):
         raise MoveError("killed")
 
     with monkeypatch.context() as patch:
         patch.setattr(Writer, "commit", fail)
-        move(brokers, "unproven", "run", "--once", status=1)
-    move(brokers, "unproven", "run", "--once")
-    wait_until(lambda: end_of(target, "unproven") == 10)
-    delete_records(target, ("unproven", 0), 10)
-    warning = "unproven-0: the source deleted offsets 4 to 6 before the move back began"
-    assert warning in move(brokers[::-1], "unproven", "run", "--once") + caplog.text
-    assert warning in move(brokers[::-1], "unproven", "verify")
+        move(brokers, name, "run", "--once", status=1)
+    if name == "aborted-lost":
+        # So the aborted copies are not made again.
+        delete_records(source, (name, 0), 5)
+        move(brokers, name, "run", "--once", status=1)
+    move(brokers, name, "run", "--once", "--accept-losses")
+    wait_until(lambda: end_of(target, name) == end)
+    delete_records(target, (name, 0), end)
+    warning = f"{name}-0: the source deleted offsets 4 to 6 before the move back began"
+    assert warning in move(brokers[::-1], name, "run", "--once") + caplog.text
+    assert warning in move(brokers[::-1], name, "verify")
 
 
 def test_copies_with_their_offsets_do_not_return_to_a_move_back_that_began_before_them(brokers):

@@ -160,7 +160,9 @@ def test_a_filter_on_a_uuid_that_the_source_has_lost(tmp_path: Path) -> None:
         choose(f"CAST(k AS UUID) = '{wanted}'")
         with task:
             until(lambda: "d.marks" in receiver.rows, task)
-        assert {name: list(rows) for name, rows in receiver.rows.items()} == {"d.t": [1], "d.u": [1], "d.marks": [1]}
+        # The snapshot of t2 comes before or after the mark.
+        found = {name: list(rows) for name, rows in receiver.rows.items() if name != "d.t2"}
+        assert found == {"d.t": [1], "d.u": [1], "d.marks": [1]}
 
 
 def test_each_change_comes_once(source: Database) -> None:
@@ -361,6 +363,8 @@ def test_a_refusal_does_not_prove_that_no_earlier_attempt_was_taken(
                 with pytest.raises(UnreachableError):
                     task.fail()
             else:
+                # A notice names each table of the request, so no other change may get into it.
+                until(lambda: len(receiver.faults) < len(faults), task)
                 catch_up(task, receiver)
         with task:
             catch_up(task, receiver)

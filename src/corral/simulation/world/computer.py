@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 from abc import ABC, abstractmethod
 from collections import deque
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
-from corral.simulation.world.disk import Disk, PowerLostError
+from corral.simulation.world.disk import Disk, Fate, PowerLostError
 from corral.simulation.world.loop import Loop
 from corral.system.clock import Clock
 from corral.system.errors import StorageError
@@ -19,10 +21,10 @@ from corral.system.program import Program
 if TYPE_CHECKING:
     import random
     import socket
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Iterator
     from pathlib import Path
 
-    from corral.simulation.world.disk import Damage
+    from corral.simulation.world.disk import Copy, Damage
     from corral.simulation.world.network import Host, Network
     from corral.simulation.world.trace import Trace
     from corral.system.host import SocketAddress
@@ -31,10 +33,24 @@ EPOCH_MS: Final = 1_767_225_600_000
 """The wall clock when a simulation begins: 2026-01-01."""
 PROGRAM: Final = "Program"
 """The invariant that no program fails by itself; every simulation has it."""
+LIVENESS: Final = "Liveness"
+"""The invariant that everything recovers; every simulation has it."""
 SYNC_DELAY_S: Final = 0.0005
 """How long a healthy disk takes for half of a job, on average."""
 
 P = TypeVar("P", bound=Program)
+
+
+@dataclass(frozen=True, slots=True)
+class Mishap:
+    """What has happened to disks of a computer."""
+
+    fate: Fate
+    volumes: tuple[Path, ...]
+    at_s: float
+    life: int
+    """The last :attr:`Computer.life` before it."""
+    damage: Damage | None = None
 
 
 class SimulatedClock(Clock):
@@ -146,6 +162,17 @@ class Computer(ABC, Generic[P]):
     ) -> None:
         self.host = host
         self.data_directory = data_directory
+        self.volumes: tuple[Path, ...] = (data_directory,)
+        """The directories that are disks of their own."""
+        self.mishaps: list[Mishap] = []
+        """Each loss of power, and each fate given to :meth:`suffer`, oldest first."""
+        self.before_mishap: list[Callable[[Any, Mishap], None]] = []
+        """Checkers that get the computer and the mishap while the files are still unchanged."""
+        self.after_mishap: list[Callable[[Any, Mishap], None]] = []
+        self.is_away = False
+        """Whether an outage keeps it from starting."""
+        self._copies: list[tuple[dict[Path, Copy], list[Path]]] = []
+        """Copies of all volumes, each with the files that were damaged at its time."""
         self.trace = trace
         self.life = 0
         """Counts the starts of the program."""
@@ -186,6 +213,10 @@ class Computer(ABC, Generic[P]):
     def release_locks(self, program: P) -> None:
         """Give back the file locks of a program that has died, as the kernel does."""
 
+    def draw_damage(self, volume: Path, chance: random.Random) -> Damage | None:
+        """Choose damage to a file on the volume; None if no file suits."""
+        return None
+
     # Life
 
     @property
@@ -205,7 +236,7 @@ class Computer(ABC, Generic[P]):
 
     def start(self) -> None:
         """Switch power and program on, unless the program runs or the computer is out of service."""
-        if self.is_up or self.is_out_of_service:
+        if self.is_up or self.is_out_of_service or self.is_away:
             return
         self.life += 1
         self.trace.tell(self.host.name, "starts")
@@ -272,10 +303,57 @@ class Computer(ABC, Generic[P]):
         """Kill everything and lose what was not synced. False if the program does not run."""
         if not self.is_up:
             return False
-        self.trace.tell(self.host.name, "loses its power")
-        self._end(silently=True)
-        self.disk.lose_power()
+        self.cut_power()
         return True
+
+    def cut_power(self, *, keeps_nothing: bool = False) -> None:
+        """Lose what was not synced, even if the program has ended before. See :meth:`Disk.lose_power`."""
+        self.trace.tell(self.host.name, "loses its power")
+        if self.is_up:
+            self._end(silently=True)
+        with self._mishap(Fate.UNSYNCED_LOST, self.volumes):
+            self.disk.lose_power(keeps_nothing=keeps_nothing)
+
+    def copy_disks(self) -> None:
+        """Take a snapshot of all volumes, which may come back as an old copy."""
+        self.trace.tell(self.host.name, "its disks are copied")
+        self._copies.append(({each: self.disk.copy(each) for each in self.volumes}, list(self._damaged)))
+
+    def suffer(self, fate: Fate, volume: Path | None = None) -> None:
+        """Give one volume or all a fate while the program is down. With no copy or file to damage, nothing happens."""
+        assert not self.is_up
+        volumes = self.volumes if volume is None else (volume,)
+        if fate is Fate.UNSYNCED_LOST:
+            self.cut_power(keeps_nothing=True)
+        elif fate is Fate.DAMAGED:
+            for each in volumes:
+                if (damage := self.draw_damage(each, self._chance)) is not None:
+                    with self._mishap(fate, (each,), damage):
+                        self.spoil(damage)
+        elif fate is Fate.EMPTY:
+            self._replace(fate, volumes, {}, [])
+        elif fate is Fate.OLD_COPY and self._copies:
+            self._replace(fate, volumes, *self._chance.choice(self._copies))
+
+    def _replace(self, fate: Fate, volumes: tuple[Path, ...], copies: dict[Path, Copy], damaged: list[Path]) -> None:
+        with self._mishap(fate, volumes):
+            for volume in volumes:
+                self.trace.tell(self.host.name, f"{volume} comes back {fate.value}")
+                self.disk.replace(volume, copies.get(volume))
+                self._damaged = [path for path in self._damaged if not path.is_relative_to(volume)]
+                self._damaged += [path for path in damaged if path.is_relative_to(volume)]
+            self.refuses = False
+
+    @contextlib.contextmanager
+    def _mishap(self, fate: Fate, volumes: tuple[Path, ...], damage: Damage | None = None) -> Iterator[None]:
+        mishap = Mishap(fate, volumes, self.host.network.timeline.now, self.life, damage)
+        for checker in self.before_mishap:
+            checker(self, mishap)
+        yield
+        self.mishaps.append(mishap)
+        self.trace.counts[f"disk: {fate.value}"] += 1
+        for checker in self.after_mishap:
+            checker(self, mishap)
 
     def spoil(self, damage: Damage) -> None:
         """Change bytes on the disk without telling the program."""
@@ -303,7 +381,8 @@ class Computer(ABC, Generic[P]):
         self.trace.tell(self.host.name, f"loses its power within a call to its disk: {call}")
         self.trace.counts[f"power lost: {call}"] += 1
         self._end(silently=True)
-        self.disk.lose_power()
+        with self._mishap(Fate.UNSYNCED_LOST, self.volumes):
+            self.disk.lose_power()
 
     def _end(self, *, silently: bool) -> None:
         program, self.program = self.program, None

@@ -11,6 +11,7 @@ import os
 import shutil
 import sys
 from dataclasses import dataclass, field
+from enum import Enum
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -18,7 +19,7 @@ from corral.system.disk.filesystem import Data, FileSystem
 
 if TYPE_CHECKING:
     import random
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
 PAGE_BYTES: Final = 4096
 
@@ -27,17 +28,31 @@ class PowerLostError(BaseException):
     """The power has failed within this call. Programs do not catch this."""
 
 
+class Fate(Enum):
+    """How a disk comes back."""
+
+    WHOLE = "whole"
+    UNSYNCED_LOST = "without unsynced writes"
+    DAMAGED = "damaged"
+    EMPTY = "empty"
+    OLD_COPY = "as an old copy"
+
+
+Copy = dict[Path, bytes | None]
+"""The files of a volume, and None for each directory. Parents come first."""
+
+
 @dataclass(frozen=True, slots=True)
 class Damage:
-    """Bytes of a file that the disk changes by itself: one byte with another bit, or a lost sector."""
+    """Bytes of a file that the disk changes by itself: one byte with another bit, a lost sector, or a lost end."""
 
     path: Path
     offset: int
     data: bytes
-    """What is read there from now on."""
+    """What is read there from now on. If it is empty, the file ends at the offset."""
 
     def __str__(self) -> str:
-        what = "a bit flips" if len(self.data) == 1 else "a sector is lost"
+        what = {0: "the end is lost", 1: "a bit flips"}.get(len(self.data), "a sector is lost")
         return f"{what} in {self.path} at offset {self.offset}"
 
 
@@ -83,6 +98,9 @@ class Disk(FileSystem):
         self.is_dead = False
         """Whether the program has died. Its further calls raise PowerLostError."""
         self.is_full = False
+        """Whether all writes fail, whatever is deleted. See :meth:`limit` for a disk on which deleting helps."""
+        self._capacities: dict[Path, int] = {}
+        self._power_losses = 0
         self.fails_to_sync = False
         self._crash_in = 0
         """The number of calls until the power fails; 0 if it does not."""
@@ -118,6 +136,34 @@ class Disk(FileSystem):
         """Cancel :meth:`crash_after`."""
         self._crash_in = 0
 
+    def limit(self, volume: Path, free_bytes: int) -> None:
+        """Leave only ``free_bytes`` on a volume. Files that are deleted or truncated give their space back."""
+        self._capacities[volume] = self._used_bytes(volume) + free_bytes
+
+    def lift_limits(self) -> None:
+        """Cancel :meth:`limit` for all volumes."""
+        self._capacities.clear()
+
+    def _room(self, path: Path) -> int:
+        for volume, capacity in self._capacities.items():
+            if path.is_relative_to(volume):
+                return max(0, capacity - self._used_bytes(volume))
+        return sys.maxsize
+
+    def _used_bytes(self, volume: Path) -> int:
+        return sum(each.stat().st_size for each in self._entries(volume) if each.is_file())
+
+    def _entries(self, directory: Path | str) -> Iterator[os.DirEntry[str]]:
+        try:
+            entries = sorted(os.scandir(directory), key=lambda each: each.name)
+        except FileNotFoundError:
+            return
+        for each in entries:
+            if each.path != str(self._attic):
+                yield each
+                if each.is_dir():
+                    yield from self._entries(each.path)
+
     def _call(self, what: str, path: Path, *, takes_space: bool = False) -> None:
         if self.is_dead:
             raise PowerLostError
@@ -141,11 +187,12 @@ class Disk(FileSystem):
             os.close(descriptor)
         self._open.clear()
 
-    def lose_power(self) -> None:
-        """Lose all or a part of what was not synced."""
+    def lose_power(self, *, keeps_nothing: bool = False) -> None:
+        """Lose all or a part of what was not synced. ``keeps_nothing``: files lose all their unsynced writes."""
+        self._power_losses += 1
         for path, file in self._files.items():
             if file.unsynced and path.exists():
-                self._lose_writes(path, file.unsynced)
+                self._lose_writes(path, file.unsynced, keeps_nothing=keeps_nothing)
         self._files.clear()
         lost = {path: changes[self._chance.randint(0, len(changes)) :] for path, changes in self._names.items()}
         # Undo changes within a directory before the creation or the renaming of that directory.
@@ -158,30 +205,54 @@ class Disk(FileSystem):
         """Change bytes of a file without telling the program."""
         descriptor = os.open(damage.path, os.O_RDWR)
         try:
-            os.pwrite(descriptor, damage.data, damage.offset)
+            if damage.data:
+                os.pwrite(descriptor, damage.data, damage.offset)
+            else:
+                os.ftruncate(descriptor, damage.offset)
+                # A later loss of power must not bring the old size back.
+                self._files.pop(damage.path, None)
         finally:
             os.close(descriptor)
 
-    def replace(self, directory: Path) -> None:
-        """Replace the disk by an empty one. ``directory`` holds its files."""
-        shutil.rmtree(directory)
-        self._attic.mkdir(parents=True)
-        self._files.clear()
-        self._names.clear()
+    def copy(self, volume: Path) -> Copy:
+        """What a snapshot of the volume would hold now."""
+        paths = (Path(each.path) for each in self._entries(volume))
+        return {path: None if path.is_dir() else path.read_bytes() for path in paths}
+
+    def replace(self, directory: Path, copy: Copy | None = None) -> None:
+        """Replace the volume at ``directory`` by an empty one, or by a copy.
+
+        :meth:`page_cache_id` stays, as it does when an operator deletes or restores the files.
+        """
+        if directory.exists():
+            shutil.rmtree(directory)
+        directory.mkdir(parents=True)
+        self._attic.mkdir(parents=True, exist_ok=True)
+        self._files = {path: file for path, file in self._files.items() if not path.is_relative_to(directory)}
+        self._names = {
+            path: [each for each in changes if not directory.is_relative_to(each.target)]
+            for path, changes in self._names.items()
+            if not path.is_relative_to(directory)
+        }
+        for path, content in (copy or {}).items():
+            if content is None:
+                path.mkdir()
+            else:
+                path.write_bytes(content)
 
     def revive(self) -> None:
         """Let another program use the disk."""
         self.is_dead = False
 
-    def _lose_writes(self, path: Path, writes: list[_Write]) -> None:
+    def _lose_writes(self, path: Path, writes: list[_Write], *, keeps_nothing: bool) -> None:
         chance = self._chance
         how = chance.random()
-        if how < 0.25:
+        if how < 0.25 and not keeps_nothing:
             return
         descriptor = os.open(path, os.O_RDWR)
         try:
             for each in reversed(writes):
-                if how < 0.6:
+                if how < 0.6 or keeps_nothing:
                     os.pwrite(descriptor, each.before, each.offset)
                     os.ftruncate(descriptor, each.size_before)
                     continue
@@ -196,6 +267,9 @@ class Disk(FileSystem):
             os.close(descriptor)
 
     # The calls of a file system
+
+    def page_cache_id(self, path: Path) -> str:
+        return f"{self._attic.parent.name}/boot-{self._power_losses}"
 
     def create(self, path: Path) -> int:
         self._call("create", path, takes_space=True)
@@ -222,6 +296,11 @@ class Disk(FileSystem):
     def pwrite(self, descriptor: int, data: Data, offset: int) -> int:
         self._call("write", self._path(descriptor), takes_space=True)
         size = os.fstat(descriptor).st_size
+        if self._capacities and offset + len(data) > size:
+            fitting = size + self._room(self._path(descriptor)) - offset
+            if fitting <= 0:
+                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+            data = data[:fitting]
         before = os.pread(descriptor, len(data), offset)
         self._note(descriptor, _Write(offset, before.ljust(len(data), b"\0"), size))
         return super().pwrite(descriptor, data, offset)
@@ -256,6 +335,8 @@ class Disk(FileSystem):
         super().rename(source, target)
         if target.is_dir():
             self._move_directory(source, target)
+        else:
+            self._open = {descriptor: target if path == source else path for descriptor, path in self._open.items()}
         file = self._files.pop(source, None)
         self._files.pop(target, None)
         if file is not None:

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
 
     from corral.simulation.world.loop import Timeline
     from corral.simulation.world.network import Host, Network
+    from corral.simulation.world.outages import Outage, Outages
     from corral.simulation.world.trace import Trace
 
 MEAN_PAUSES_S: Final = (0.3, 0.8, 1.5, 4.0)
@@ -22,6 +23,7 @@ KIND_LIKELIHOOD: Final = 0.6
 LONGEST_S: Final = 6.0
 """How long something stays broken, at most."""
 LARGEST_DRIFT: Final = 0.02
+_FIRST_COPY_WITHIN_S: Final = 3.0
 _LAST_START_S: Final = 10.0
 """How long after the healing all programs are started once more: an earlier fault may still have ended one."""
 
@@ -63,6 +65,7 @@ class Nemesis(ABC, Generic[C]):
         trace: Trace,
         only: Sequence[str] = (),
         mean_pause_s: float | None = None,
+        outages: Outages | None = None,
     ) -> None:
         """``only`` names the kinds of faults that happen; if it is empty, they are drawn.
 
@@ -75,6 +78,7 @@ class Nemesis(ABC, Generic[C]):
         self._client_names = [client.host.name for client in clients]
         self._chance = chance
         self._trace = trace
+        self._outages = outages
         self._is_over = False
         drawn_pause_s = chance.choice(MEAN_PAUSES_S)
         self._mean_pause_s = drawn_pause_s if mean_pause_s is None else mean_pause_s
@@ -95,22 +99,28 @@ class Nemesis(ABC, Generic[C]):
         self._tell(f"every {self._mean_pause_s:g} s one of: {', '.join(self._kinds)}")
         if self._kinds.pop("drift", None):
             self._drift()
+        if self._outages is not None:
+            self._plan_copy(_FIRST_COPY_WITHIN_S)
         self._plan()
 
     def stop(self) -> None:
         """Draw no more faults, and repair everything."""
         self._is_over = True
         self._tell("everything heals")
+        self._repair()
+        self._start_all()
+        # A write that was under way may still meet a full disk, and end its program.
+        self._timeline.after(_LAST_START_S, self._start_all)
+
+    def _repair(self) -> None:
         self._network.heal()
         self._network.slow.clear()
         for computer in self._computers:
             computer.disk.is_full = computer.disk.fails_to_sync = False
             computer.disk.forget_crash()
             computer.sync_delay_s = SYNC_DELAY_S
+            computer.disk.lift_limits()
             computer.resume()
-        self._start_all()
-        # A write that was under way may still meet a full disk, and end its program.
-        self._timeline.after(_LAST_START_S, self._start_all)
 
     def _start_all(self) -> None:
         for computer in self._computers:
@@ -123,7 +133,9 @@ class Nemesis(ABC, Generic[C]):
         self._timeline.after(self._chance.expovariate(1 / self._mean_pause_s), self._strike)
 
     def _strike(self) -> None:
-        if not self._is_over and self._kinds:
+        if self._outages is not None and self._outages.current is not None and self._outages.current.is_calm:
+            self._plan()
+        elif not self._is_over and self._kinds:
             weights = [weight for _, weight in self._kinds.values()]
             (kind,) = self._chance.choices(list(self._kinds), weights)
             strike, _ = self._kinds[kind]
@@ -151,6 +163,40 @@ class Nemesis(ABC, Generic[C]):
     def restart_later(self, computer: C) -> None:
         """Start a program again after a while. It has ended for some reason."""
         self._later(computer.start)
+
+    # Outages. They need the argument ``outages``.
+
+    @property
+    def is_in_outage(self) -> bool:
+        """Whether a computer has yet to return from an outage."""
+        return self._outages is not None and self._outages.current is not None
+
+    def begin_outage(self, outage: Outage) -> bool:
+        """Play an outage. False if another one is under way, or the faults are over."""
+        assert self._outages is not None
+        if self.is_in_outage or self._is_over:
+            return False
+        self._outages.play(outage)
+        if outage.is_calm:
+            self._repair()
+        return True
+
+    def _outage(self) -> bool:
+        return self._outages is not None and self.begin_outage(self._outages.draw())
+
+    def _outage_of_one(self) -> bool:
+        return self._outages is not None and self.begin_outage(self._outages.draw_for(self._draw_computer()))
+
+    def _plan_copy(self, within_s: float) -> None:
+        """Copy all disks ever more rarely, so that a long simulation keeps few copies."""
+
+        def copy() -> None:
+            if not self._is_over:
+                for computer in self._computers:
+                    computer.copy_disks()
+                self._plan_copy(2 * within_s)
+
+        self._timeline.after(self._chance.uniform(0, within_s), copy)
 
     # Processes and computers. These methods return False if the program is not running.
 

@@ -9,6 +9,7 @@ import random
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from corral.simulation.world.computer import LIVENESS
 from corral.simulation.world.faults import ClientProgram, Nemesis
 from corral.simulation.world.loop import LivelockError, Timeline
 from corral.simulation.world.network import Network
@@ -22,8 +23,6 @@ if TYPE_CHECKING:
 
 HEALING_S: Final = 60.0
 """How long the programs have to recover once everything has healed."""
-LIVENESS: Final = "Liveness"
-"""The invariant that everything recovers; every simulation has it."""
 
 
 class Client(ClientProgram, Protocol):
@@ -81,6 +80,8 @@ class Simulation(ABC):
             for client in self.clients:
                 client.start()
             self.timeline.run(seconds, lambda: self.is_broken)
+            while self.nemesis.is_in_outage and not self.is_broken:
+                self.timeline.run(self.timeline.now + 1, lambda: self.is_broken or not self.nemesis.is_in_outage)
             if not self.is_broken:
                 self._recover()
         except LivelockError as error:

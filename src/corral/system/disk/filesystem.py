@@ -13,6 +13,7 @@ import os
 from pathlib import Path
 from typing import Final, TypeAlias
 
+from corral.system.disk.page_cache import page_cache_id
 from corral.system.errors import DiskError
 
 log = logging.getLogger(__name__)
@@ -86,6 +87,14 @@ class FileSystem:
     def make_directory(self, path: Path) -> None:
         """Create the directory and its missing parents. :func:`sync_path` makes them durable."""
         os.makedirs(path, mode=0o750, exist_ok=True)  # noqa: PTH103 - as above
+
+    def page_cache_id(self, path: Path) -> str:
+        """An id that changes whenever a reboot or a new mount may have dropped unsynced writes under ``path``.
+
+        It is empty if that cannot be known, and two empty ids prove nothing. It does not show a device that fails to
+        write, or files that were replaced. Never raises.
+        """
+        return page_cache_id(path)
 
 
 REAL = FileSystem()

@@ -12,6 +12,7 @@ import pytest
 
 from corral.kafka.kraft import records
 from corral.kafka.protocol.apis import APIS
+from corral.kafka.protocol.messages.brokers import PRIVATE_TAG
 from corral.kafka.protocol.schema import Message, Struct, parse_versions
 from tests.support.interop.peers import PEERS
 
@@ -65,6 +66,8 @@ def layout_of_struct(struct: type[Struct], version: int, *, is_flexible: bool) -
     names = {"read_string": "string", "read_bytes": "bytes", "read_records": "records"}
     layout, tagged = [], []
     for field in struct._fields.values():
+        if field.tag >= PRIVATE_TAG:
+            continue
         element = field.element
         if isinstance(element, type):
             kind: Any = layout_of_struct(element, version, is_flexible=is_flexible)

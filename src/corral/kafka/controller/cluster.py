@@ -13,18 +13,24 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from corral.kafka.controller import leadership
-from corral.kafka.controller.log_ends import LogEnd, LogEnds
+from corral.kafka.controller.leadership import Situation
+from corral.kafka.controller.log_ends import LogEnds, best_replica
+from corral.kafka.controller.recovery import choose
 from corral.kafka.controller.request_batch import BrokerRequest, LiveBroker, RequestBatch
 from corral.kafka.controller.topic_state import Partition, Topic
-from corral.kafka.metadata.znodes import PartitionAssignment, PartitionState, TopicAssignment
+from corral.kafka.metadata.znodes import NO_GENERATION, NO_LEADER, PartitionAssignment, PartitionState, TopicAssignment
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.limits import ZNODE_BYTES_MAX
-from corral.kafka.protocol.messages.brokers import LeaderAndIsrRequest, LeaderAndIsrResponse, StopReplicaResponse
+from corral.kafka.protocol.messages.brokers import (
+    LeaderAndIsrRequest,
+    LeaderAndIsrResponse,
+    LogReport,
+    StopReplicaResponse,
+)
 from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.protocol.schema import Message
 from corral.system.turns import Steps
 
-_NO_END: Final = LogEnd(-1, -1)
 _ANNOUNCEMENT_US: Final = 5
 
 
@@ -65,8 +71,12 @@ class Cluster:
         inter_broker_listener: str,
         allows_unclean: Callable[[str], bool],
         new_topic_id: Callable[[], bytes],
+        knows_elr_since: int = 0,
     ) -> None:
-        """``allows_unclean`` tells whether a topic accepts leaders that may lack acknowledged records."""
+        """``allows_unclean`` tells whether a topic accepts leaders that may lack acknowledged records.
+
+        All controllers from the epoch ``knows_elr_since`` on have told leaders to wait for the ELR.
+        """
         self.controller_id = controller_id
         self.controller_epoch = controller_epoch
         self.brokers: dict[int, LiveBroker] = {}
@@ -79,6 +89,12 @@ class Cluster:
         """Topic, partition and broker of replicas whose log directory has failed."""
         self.elections = self.unclean_elections = 0
         """How often a partition got another leader, and how often that was one that may lack acknowledged records."""
+        self.unproven_elections = 0
+        """How often the best log of all replicas was elected, because none was known to be complete."""
+        self.unproven: list[PartitionKey] = []
+        """The partitions of such elections, until the caller has logged them."""
+        self._leaderless: dict[PartitionKey, None] = {}
+        self._knows_elr_since = knows_elr_since
         self._allows_unclean = allows_unclean
         self._new_topic_id = new_topic_id
         self._to_examine: dict[PartitionKey, None] = {}
@@ -106,8 +122,10 @@ class Cluster:
             self._messages.tell_everything(broker)
         for topic, index, partition in self._all_partitions():
             replicas = partition.assignment.replicas
+            if partition.reports:
+                partition.reports = {broker: log for broker, log in partition.reports.items() if broker not in gone}
             if partition.state is not None:
-                self._messages.lead_or_follow(come.intersection(replicas), topic, index, partition)
+                self.send_roles(come.intersection(replicas), topic.name, index)
                 for broker in come:
                     self._messages.tell(broker, topic, index, partition)
             if not gone.isdisjoint(replicas) or not come.isdisjoint(replicas):
@@ -166,7 +184,7 @@ class Cluster:
         """A log directory of a broker has failed: ask the broker which of its replicas it still has."""
         for topic, index, partition in self._all_partitions():
             if partition.state and broker in partition.assignment.replicas:
-                self._messages.lead_or_follow((broker,), topic, index, partition)
+                self.send_roles((broker,), topic.name, index)
 
     def _all_partitions(self) -> Iterator[tuple[Topic, int, Partition]]:
         for topic in self.topics.values():
@@ -205,22 +223,25 @@ class Cluster:
         known = self.topics[topic].partitions.get(partition)
         if known is None:
             return
+        if state.leader != NO_LEADER and state.controller_epoch < self._knows_elr_since:
+            # A later controller has not named the ELR to the leader, which has gone on without these replicas.
+            state = state._replace(elr=())
+        # Brokers that have registered later have restarted while there was no controller.
+        now = self.situation(topic, partition)
+        restarted = {broker for broker in now.online if written is not None and self.brokers[broker].epoch > written}
+        state = leadership.adopted_state(now, state, restarted)
         known.state, known.version = state, version
         self._announce(self.topics[topic], partition, known)
-        if written is None:
+        self._to_examine[topic, partition] = None
+        # Of a broker without generations, nothing else tells that a power failure may have cost it records.
+        restarted = {broker for broker in restarted if now.online[broker] == NO_GENERATION and broker in state.isr}
+        if not restarted or len(known.assignment.replicas) == 1:
             return
-        # Brokers that have registered later have restarted while there was no controller. After a power failure they
-        # may lack records that the others have.
-        online = self._online(topic, partition)
-        restarted = {each for each in state.isr if online(each) and self.brokers[each].epoch > written}
-        if not restarted:
-            return
-        assignment, epoch = known.assignment, self.controller_epoch
-        wanted = leadership.next_state(assignment, state, online, restarted, epoch, allow_unclean=False)
-        if wanted is state and state.leader in restarted and len(assignment.replicas) > 1:
+        wanted = leadership.next_state(now._replace(stopping=restarted), state)
+        if wanted is state and state.leader in restarted:
             # No other can lead. But followers may have records of this epoch that the leader has lost, and would not
             # notice that it writes others in their place.
-            wanted = leadership.led_again(state, epoch)
+            wanted = leadership.led_again(now, state)
         self.propose(topic, partition, wanted)
 
     def leave_alone(self, topic: str, partition: int) -> None:
@@ -271,9 +292,7 @@ class Cluster:
         # Only a member of the ISR may lead, and a replica becomes one when the znode says so.
         if newest is None or known.state is None or preferred not in known.state.isr:
             return ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE
-        state = leadership.preferred_state(
-            known.assignment, newest, self._online(topic, partition), self.controller_epoch
-        )
+        state = leadership.preferred_state(self.situation(topic, partition), newest)
         if state is None:
             return ErrorCode.PREFERRED_LEADER_NOT_AVAILABLE
         self.propose(topic, partition, state)
@@ -293,7 +312,10 @@ class Cluster:
                     self.elect_preferred(topic_name, index)
 
     def elect_unclean(self, topic: str, partition: int, ends: LogEnds | None = None) -> ErrorCode:
-        """Make a replica the leader of a partition that has none: by ``ends`` the one with the newest records."""
+        """Make a replica the leader of a partition that has none: the one with the best log.
+
+        ``ends`` are those of brokers that do not report their logs.
+        """
         known = self.find(topic, partition)
         if known is None:
             return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -302,19 +324,35 @@ class Cluster:
             return ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE
         if self.is_online(topic, partition, newest.leader):
             return ErrorCode.ELECTION_NOT_NEEDED
-        replicas = sorted(known.assignment.replicas, key=lambda broker: (ends or {}).get(broker, _NO_END), reverse=True)
-        state = leadership.next_state(
-            known.assignment._replace(replicas=tuple(replicas)),
-            newest,
-            self._online(topic, partition),
-            self._leaving(known.assignment),
-            self.controller_epoch,
-            allow_unclean=True,
-        )
-        if state is newest or state.leader < 0:
+        state = _unclean_state(self.situation(topic, partition), known, newest, ends or {})
+        if state is None:
             return ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE
         self.propose(topic, partition, state)
         return ErrorCode.NONE
+
+    def waiting(self) -> dict[tuple[int, ...], list[PartitionKey]]:
+        """The partitions without a leader, by the brokers whose logs are not known."""
+        waiting: dict[tuple[int, ...], list[PartitionKey]] = {}
+        for key, partition in self._without_leader():
+            awaited = self.situation(*key).awaited(partition.reports or ())
+            waiting.setdefault(tuple(sorted(awaited)), []).append(key)
+        return waiting
+
+    def expects_reports(self) -> bool:
+        """Whether a running replica of a partition without a leader has still to describe its log."""
+        return any(self.situation(*key).expects_report(known.reports or ()) for key, known in self._without_leader())
+
+    def examine_leaderless(self) -> None:
+        """Try again to elect leaders, because a topic may allow an unclean election now."""
+        self._to_examine.update(self._leaderless)
+
+    def _without_leader(self) -> Iterator[tuple[PartitionKey, Partition]]:
+        for key in tuple(self._leaderless):
+            partition = self.find(*key)
+            if partition is None or partition.state is None or partition.state.leader != NO_LEADER:
+                del self._leaderless[key]
+            else:
+                yield key, partition
 
     def reassign(self, topic: str, partition: int, target: tuple[int, ...] | None) -> tuple[ErrorCode, str | None]:
         """Move a partition to other brokers; None ends a running reassignment and goes back."""
@@ -364,19 +402,21 @@ class Cluster:
         A running reassignment has added them. They stay until the next one is complete.
         """
         state = self.newest_state(topic, partition)
-        isr = state.isr if state is not None else ()
-        online = [broker for broker in isr if self.is_online(topic, partition, broker)] or list(isr)
-        return [] if any(broker in staying for broker in online) else online
+        if state is None:
+            return []
+        state = leadership.next_state(self.situation(topic, partition), state)
+        if state.leader == NO_LEADER:
+            return [broker for broker in state.candidates if broker not in staying]
+        return [] if any(broker in staying for broker in state.isr) else list(state.isr)
 
     def _announce_assignment(self, topic: Topic, index: int, partition: Partition) -> None:
         """Raise the leader epoch, so that every replica hears of the new assignment."""
         self._to_examine[topic.name, index] = None
-        state = self._proposed.get((topic.name, index), partition.state)
-        if state is not None:
-            isr = tuple(each for each in state.isr if each in partition.assignment.replicas)
-            self._proposed[topic.name, index] = state._replace(
-                isr=isr or state.isr, leader_epoch=state.leader_epoch + 1, controller_epoch=self.controller_epoch
-            )
+        if partition.state is not None:
+            now = self.situation(topic.name, index)
+            partition.state = leadership.adopted_state(now, partition.state, restarted=())
+            state = self._proposed.get((topic.name, index), partition.state)
+            self._proposed[topic.name, index] = leadership.led_again(now, state)
 
     # What brokers answer
 
@@ -384,8 +424,12 @@ class Cluster:
         """A broker has answered a message of the controller."""
         if isinstance(response, LeaderAndIsrResponse):
             assert isinstance(request, LeaderAndIsrRequest)
+            if broker not in self.brokers or self.brokers[broker].epoch != request.broker_epoch:
+                return
             asked = (self.topics.get(each.topic_name) for each in request.topic_states)
             names = {topic.topic_id: topic.name for topic in asked if topic is not None}
+            for report in response.log_reports:
+                self._note_report(names.get(report.topic_id, ""), broker, report)
             for each in response.topics:
                 for error in each.partition_errors:
                     self._set_offline(names.get(each.topic_id, ""), error.partition_index, broker, error.error_code)
@@ -396,9 +440,21 @@ class Cluster:
                 if stopped.error_code == ErrorCode.NONE:
                     self._deleted(stopped.topic_name, stopped.partition_index, broker)
 
+    def _note_report(self, topic: str, broker: int, report: LogReport) -> None:
+        index = report.partition_index
+        partition = self.find(topic, index)
+        state = None if partition is None else partition.state
+        if partition and state and (state.leader, state.leader_epoch) == (NO_LEADER, report.leader_epoch):
+            partition.reports = {**(partition.reports or {}), broker: report}
+            self._to_examine[topic, index] = None
+            if broker in state.elr:
+                self._messages.tell_all(self.topics[topic], index, partition)
+
     def _set_offline(self, topic: str, partition: int, broker: int, error: int) -> None:
         if error == ErrorCode.KAFKA_STORAGE_ERROR:
             self._offline.add((topic, partition, broker))
+            if (known := self.find(topic, partition)) is not None and known.reports:
+                known.reports.pop(broker, None)
             self._to_examine[topic, partition] = None
 
     def _deleted(self, name: str, partition: int, broker: int) -> None:
@@ -435,7 +491,9 @@ class Cluster:
             partition = self.find(name, index)
             state = None
             if partition is not None:
-                state = proposed.get((name, index)) or self._wanted_state(name, index, partition)
+                state = proposed.get((name, index))
+                if state is None or state == partition.state:
+                    state = self._wanted_state(name, index, partition)
             if partition is None or state is None or state == partition.state:
                 yield None
             else:
@@ -460,18 +518,23 @@ class Cluster:
         assignment, state = partition.assignment, partition.state
         if partition.is_unreadable:
             return None
+        now = self.situation(topic, index)
         if state is None:
-            online, leaving = self._online(topic, index), self._leaving(assignment)
-            return leadership.first_state(assignment, online, leaving, self.controller_epoch)
-        wanted = self._next_state(topic, index, partition, state, allow_unclean=self._allows_unclean(topic))
+            return leadership.first_state(now)
+        wanted = leadership.next_state(now, state)
+        if wanted.leader == NO_LEADER:
+            self._leaderless[topic, index] = None
+            wanted = leadership.recovered_state(now, wanted, partition.reported())
+            if wanted.leader == NO_LEADER and self._allows_unclean(topic):
+                return _unclean_state(now, partition, state, {}) or wanted
+            return wanted
         if wanted is not state or not assignment.is_reassigning:
             return wanted
         target = assignment.target
         if state.leader in target and set(state.isr) == set(target):
             self._end_reassignment(self.topics[topic], index, partition)
             return state
-        online = self._online(topic, index)
-        return leadership.reassigned_state(assignment, state, online, self.controller_epoch) or state
+        return leadership.reassigned_state(now, state) or state
 
     def _end_reassignment(self, topic: Topic, index: int, partition: Partition) -> None:
         for broker in partition.assignment.removing:
@@ -481,19 +544,16 @@ class Cluster:
         self._topics_to_examine[topic.name] = None
         self._announce_assignment(topic, index, partition)
 
-    def _next_state(
-        self, topic: str, index: int, partition: Partition, state: PartitionState, *, allow_unclean: bool
-    ) -> PartitionState:
-        online, leaving = self._online(topic, index), self._leaving(partition.assignment)
-        return leadership.next_state(
-            partition.assignment, state, online, leaving, self.controller_epoch, allow_unclean=allow_unclean
-        )
-
-    def _leaving(self, assignment: PartitionAssignment) -> Collection[int]:
-        return self.stopping | self.unreachable if len(assignment.replicas) > 1 else ()
-
-    def _online(self, topic: str, partition: int) -> leadership.IsOnline:
-        return lambda broker: self.is_online(topic, partition, broker)
+    def situation(self, topic: str, index: int) -> Situation:
+        """The replicas of a partition that exists, for the rules of :mod:`~corral.kafka.controller.leadership`."""
+        assignment = self.topics[topic].partitions[index].assignment
+        online = {
+            broker: self.brokers[broker].registration.generation.number
+            for broker in assignment.replicas
+            if self.is_online(topic, index, broker)
+        }
+        unreachable = self.unreachable if len(assignment.replicas) > 1 else ()
+        return Situation(assignment, online, self.stopping, unreachable, self.controller_epoch)
 
     def state_stored(self, write: StateWrite, state: PartitionState, version: int) -> None:
         """The state znode of a partition contains this now, as written or as another broker has written it."""
@@ -501,11 +561,20 @@ class Cluster:
         partition = topic.partitions.get(write.partition) if topic else None
         if topic is None or partition is None:
             return
+        if partition.state is not None and version == partition.version:
+            # The write has failed. What ``load_state`` has corrected still holds.
+            state = partition.state
         is_change_of_isr = partition.state is not None and partition.state.leader_epoch == state.leader_epoch
         partition.is_new = partition.version is None
         if partition.state is not None and partition.state.leader != state.leader:
             self.elections += 1
             self.unclean_elections += state.is_recovering and not partition.state.is_recovering
+            reported = partition.reported()
+            if state.leader in (partition.reports or ()) and not state.is_recovering and not choose(reported).is_proven:
+                self.unproven_elections += 1
+                self.unproven.append((write.topic, write.partition))
+        if not is_change_of_isr:
+            partition.reports = None
         partition.state, partition.version = state, version
         self._to_examine[write.topic, write.partition] = None
         if is_change_of_isr:
@@ -538,11 +607,31 @@ class Cluster:
         self.topics.pop(name, None)
 
     def _announce(self, topic: Topic, index: int, partition: Partition) -> None:
-        running = [broker for broker in partition.assignment.replicas if broker in self.brokers]
-        self._messages.lead_or_follow(running, topic, index, partition)
+        self.send_roles(
+            [broker for broker in partition.assignment.replicas if broker in self.brokers], topic.name, index
+        )
         self._messages.tell_all(topic, index, partition)
+
+    def send_roles(self, brokers: Collection[int], name: str, index: int) -> None:
+        """Tell brokers the state of a partition. A leader that has restarted must not hear that it still leads."""
+        topic = self.topics[name]
+        partition = topic.partitions[index]
+        state = partition.state
+        if state and state.leader in brokers and self.situation(name, index).has_restarted(state, state.leader):
+            brokers = [broker for broker in brokers if broker != state.leader]
+        if brokers:
+            self._messages.lead_or_follow(brokers, topic, index, partition)
 
     def take_messages(self) -> Iterator[BrokerRequest]:
         """Messages for the brokers, in the order in which each broker must get them. Each is made when it is taken."""
         deque(self.announce_assignments(), maxlen=0)
         return self._messages.take()
+
+
+def _unclean_state(now: Situation, partition: Partition, state: PartitionState, ends: LogEnds) -> PartitionState | None:
+    """The state with the best replica that runs; None without one, and while one of them has not reported."""
+    reported = [replica for replica in partition.reported() if replica.broker not in now.unreachable]
+    others = [broker for broker, generation in now.online.items() if generation == NO_GENERATION]
+    if now.expects_report(partition.reports or ()) or not (reported or others):
+        return None
+    return leadership.unclean_state(now, state, best_replica(reported, others, ends))

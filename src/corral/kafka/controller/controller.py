@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import count
 from random import Random
 from typing import Any, Final, TypeVar
 
@@ -24,6 +25,7 @@ from corral.client import (
 )
 from corral.kafka.controller.cluster import Cluster
 from corral.kafka.controller.reachability import Reachability
+from corral.kafka.controller.recovery_log import log_waiting
 from corral.kafka.controller.request_batch import LiveBroker
 from corral.kafka.controller.store import DeposedError, Store
 from corral.kafka.controller.term import Send, Term
@@ -32,6 +34,7 @@ from corral.kafka.metadata.topic_configs import TopicConfigs
 from corral.kafka.metadata.znodes import (
     CONTROLLER,
     CONTROLLER_EPOCH,
+    GENERATIONS,
     Endpoint,
     Registration,
     ZnodeDataError,
@@ -51,6 +54,10 @@ T = TypeVar("T")
 
 _RETRY_S: Final = 1.0
 _FAREWELL_MAX_S: Final = 5.0
+_WAITING_CHECK_S: Final = 2.0
+_WAITING_REPEAT_CHECKS: Final = 30
+_REPORT_WAIT_S: Final = 5.0
+_REPORT_POLL_S: Final = 0.05
 REBALANCE_DELAY_S: Final = 5.0
 """Seconds between an election and the first check of preferred leaders, as in Kafka."""
 
@@ -180,6 +187,13 @@ class Controller:
             raise NotControllerError("this broker is not the controller any more")
         return cluster, work_done.result()
 
+    async def reports_received(self) -> None:
+        """Wait, but not for long, until the running replicas of leaderless partitions have described their logs."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_REPORT_WAIT_S):
+                while self.cluster is not None and self.cluster.expects_reports():
+                    await asyncio.sleep(_REPORT_POLL_S)
+
     def when_registered(self, call: Callable[[], None]) -> None:
         """Call a function after the first registration."""
         self._when_registered.append(call)
@@ -291,11 +305,16 @@ class Controller:
                 await self.zookeeper.create(CONTROLLER_EPOCH, b"0")
             found = await self.zookeeper.get(CONTROLLER_EPOCH)
         epoch, version = int(found.data) + 1, found.stat.version + 1
+        await self.zookeeper.ensure(GENERATIONS)
+        # Only controllers that know the ELR write this znode when they are elected.
+        since = await self.zookeeper.get(GENERATIONS)
+        is_unbroken = since.stat.mzxid == found.stat.mzxid and since.data.isdigit()
         try:
             async with self.zookeeper.transaction() as transaction:
                 data = encode_controller(self.registration.broker_id, self._clock.wall_ms())
                 transaction.create(CONTROLLER, data, ephemeral=True)
                 transaction.set(CONTROLLER_EPOCH, str(epoch).encode(), version=found.stat.version)
+                transaction.set(GENERATIONS, since.data if is_unbroken else str(epoch).encode())
         except TransactionError:
             return None
         except ConnectionLoss:
@@ -322,6 +341,7 @@ class Controller:
             inter_broker_listener=self.settings.inter_broker_listener_name,
             allows_unclean=lambda topic: self.configs[topic].unclean_leader_election_enable,
             new_topic_id=lambda: random_id(self.random),
+            knows_elr_since=int((await self.zookeeper.get(GENERATIONS)).data),
         )
         store = Store(self.zookeeper, epoch_version)
         deletion = self.settings.delete_topic_enable
@@ -329,7 +349,9 @@ class Controller:
             self.zookeeper, cluster, store, self._send, self._reachability, allows_deletion=lambda: deletion
         )
         try:
-            await _first(term.run(), replaced.wait(), session.ended(), self._balance_leaders(term))
+            await _first(
+                term.run(), replaced.wait(), session.ended(), self._balance_leaders(term), _watch_leaderless(term)
+            )
         except DeposedError:
             log.info("another broker has become the controller")
         finally:
@@ -344,6 +366,19 @@ class Controller:
             percentage_max = self.settings.leader_imbalance_per_broker_percentage
             await term.submit(partial(term.cluster.balance, percentage_max), is_election=True)
             await asyncio.sleep(self.settings.leader_imbalance_check_interval_seconds)
+
+
+async def _watch_leaderless(term: Term) -> None:
+    """Log which brokers the partitions without a leader wait for: when that changes, and every minute."""
+    logged = None
+    for check in count():
+        await asyncio.sleep(_WAITING_CHECK_S)
+        waiting = term.cluster.waiting()
+        if waiting != logged or not check % _WAITING_REPEAT_CHECKS:
+            log_waiting(waiting)
+        logged = waiting
+        if waiting:
+            await term.submit(term.cluster.examine_leaderless)
 
 
 def _setter(event: asyncio.Event) -> Callable[[object], None]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from corral.kafka.controller import leadership
 from corral.kafka.controller.cluster import Cluster
 from corral.kafka.controller.topic_state import Partition
 from corral.kafka.metadata.znodes import PartitionState
@@ -44,18 +45,25 @@ def propose_isr_changes(cluster: Cluster, request: AlterPartitionRequest, versio
                 result.error_code = unknown
                 continue
             isr = tuple(each.broker_id for each in wanted.new_isr_with_epochs) or tuple(wanted.new_isr)
-            state = known.state._replace(
-                isr=isr,
-                is_recovering=wanted.leader_recovery_state == 1,
-                controller_epoch=cluster.controller_epoch,
-            )
+            now = cluster.situation(name, wanted.partition_index)
+            state = leadership.altered_state(now, known.state, isr, keeps_elr=wanted.keeps_elr)
+            state = state._replace(is_recovering=wanted.leader_recovery_state == 1)
             result.error_code = _check(cluster, name, known, wanted, state, version)
-            if not result.error_code and (state.isr, state.is_recovering) != (
-                known.state.isr,
-                known.state.is_recovering,
-            ):
+            if result.error_code == ErrorCode.INVALID_UPDATE_VERSION:
+                # The leader may have missed a response, and would repeat its request for ever.
+                cluster.send_roles((request.broker_id,), name, wanted.partition_index)
+            elif not result.error_code and not _is_repetition(known, wanted, state):
                 cluster.propose(name, wanted.partition_index, state)
     return response
+
+
+def _is_repetition(known: Partition, wanted: AlterPartitionRequestPartitionData, state: PartitionState) -> bool:
+    """Whether the leader only has to hear the present state."""
+    current = known.state
+    assert current is not None
+    if set(state.isr) != set(current.isr) or state.is_recovering != current.is_recovering:
+        return False
+    return state.elr == current.elr or wanted.partition_epoch != known.version
 
 
 def _check(
@@ -73,7 +81,7 @@ def _check(
         return ErrorCode.NOT_CONTROLLER  # the leader knows a newer controller
     if wanted.leader_epoch < current.leader_epoch:
         return ErrorCode.FENCED_LEADER_EPOCH
-    if set(state.isr) == set(current.isr) and state.is_recovering == current.is_recovering:
+    if _is_repetition(known, wanted, state):
         return ErrorCode.NONE
     if cluster.newest_state(topic, wanted.partition_index) is not current:
         return ErrorCode.INVALID_UPDATE_VERSION  # another change is about to be written
@@ -82,6 +90,9 @@ def _check(
     becomes_recovering = state.is_recovering and not current.is_recovering
     if becomes_recovering or (state.is_recovering and len(state.isr) > 1) or current.leader not in state.isr:
         return ErrorCode.INVALID_REQUEST
+    if set(state.isr) == set(current.isr):
+        # A leader that is about to stop may release the ELR, too.
+        return ErrorCode.NONE
     epochs = {each.broker_id: each.broker_epoch for each in wanted.new_isr_with_epochs}
     for broker in state.isr:
         is_eligible = (
@@ -111,7 +122,7 @@ def complete_response(cluster: Cluster, request: AlterPartitionRequest, response
             continue
         result.leader_id = state.leader
         result.leader_epoch = state.leader_epoch
-        result.isr = list(state.isr)
+        result.isr, result.elr = list(state.isr), list(state.elr)
         result.leader_recovery_state = int(state.is_recovering)
         result.partition_epoch = known.version or 0
 

@@ -1,84 +1,160 @@
 """Who leads a partition: the rules, as functions of its replicas, its last state and the brokers that run.
 
-Each function returns the state to be written. The leader epoch grows with every change that the controller makes.
+Each function returns the state to be written. The leader epoch grows whenever the controller changes the leader, or
+the ISR of a leader.
+
+A replica that the controller takes out of the ISR becomes an eligible leader replica (ELR, KIP-966). The high watermark
+waits for it until the leader releases it, which a leader does only with ``min.insync.replicas`` others. So the ISR and
+the ELR always have every acknowledged record, and they never shrink to a leader that is dead but still registered.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container
+from typing import TYPE_CHECKING, NamedTuple
 
-from corral.kafka.metadata.znodes import NO_LEADER, PartitionAssignment, PartitionState
+from corral.kafka.controller.recovery import Integrity, Replica, choose
+from corral.kafka.metadata.znodes import NO_GENERATION, NO_LEADER, PartitionAssignment, PartitionState
 
-IsOnline = Callable[[int], bool]
-"""Whether the replica on a broker can be used: the broker runs, and so does the disk that has the replica."""
+if TYPE_CHECKING:
+    from collections.abc import Container, Mapping, Sequence
 
 
-def first_state(
-    assignment: PartitionAssignment, is_online: IsOnline, leaving: Container[int], controller_epoch: int
-) -> PartitionState | None:
+class Situation(NamedTuple):
+    """The replicas of a partition, as the controller sees them now."""
+
+    assignment: PartitionAssignment
+    online: Mapping[int, int]
+    """The replicas whose broker and disk work, with the generations of the brokers."""
+    stopping: Container[int]
+    unreachable: Container[int]
+    controller_epoch: int
+
+    def has_restarted(self, state: PartitionState, broker: int) -> bool:
+        """Whether a replica has another process than when it was last in sync. A single replica has no rival."""
+        generation = self.online.get(broker, NO_GENERATION)
+        return (
+            generation != NO_GENERATION
+            and len(self.assignment.replicas) > 1
+            and (broker, generation) not in state.generations
+        )
+
+    def staying(self, brokers: Sequence[int]) -> tuple[int, ...]:
+        """Those of some brokers that are not about to go; all if none would remain."""
+        reachable = [broker for broker in brokers if broker not in self.unreachable]
+        return tuple([broker for broker in reachable if broker not in self.stopping] or reachable or brokers)
+
+    def awaited(self, reported: Container[int]) -> list[int]:
+        """The replicas whose logs are not known. A running broker without generations will never report."""
+        replicas = self.assignment.replicas
+        return [broker for broker in replicas if broker not in reported and self.online.get(broker) != NO_GENERATION]
+
+    def expects_report(self, reported: Container[int]) -> bool:
+        """Whether a replica that runs has still to describe its log."""
+        return any(broker in self.online and broker not in self.unreachable for broker in self.awaited(reported))
+
+
+def first_state(now: Situation) -> PartitionState | None:
     """The state of a new partition; None while none of its replicas is online."""
-    online = tuple(filter(is_online, assignment.replicas))
-    isr = tuple(each for each in online if each not in leaving) or online
-    return PartitionState(isr[0], 0, isr, controller_epoch) if isr else None
+    isr = now.staying(tuple(now.online))
+    return _changed(now, PartitionState(NO_LEADER, -1, (), 0), isr[0], isr) if isr else None
 
 
-def next_state(
-    assignment: PartitionAssignment,
-    state: PartitionState,
-    is_online: IsOnline,
-    leaving: Container[int],
-    controller_epoch: int,
-    *,
-    allow_unclean: bool,
-) -> PartitionState:
+def next_state(now: Situation, state: PartitionState) -> PartitionState:
     """The state that fits the brokers that run now; ``state`` itself if it already does.
 
-    Replicas that are offline leave the ISR, and so do those on brokers that are ``leaving`` if others remain. If all
-    are offline, the ISR is kept as it is, because only its members have every acknowledged record, and the first of
-    them that comes back leads.
+    Replicas that are offline or have restarted leave the ISR, and so do those that are about to go if others remain. If
+    none remains, the partition has no leader and keeps its last ISR; see :func:`recovered_state`.
     """
-    online = tuple(filter(is_online, state.isr))
-    isr = tuple(each for each in online if each not in leaving) or online
+    running = [broker for broker in (*state.isr, *state.elr) if broker in now.online]
+    running = [broker for broker in running if broker in state.isr or now.online[broker] != NO_GENERATION]
+    if state.leader == NO_LEADER or any(broker not in now.unreachable for broker in running):
+        running = [broker for broker in running if broker not in now.unreachable]
+    complete = [broker for broker in running if not now.has_restarted(state, broker)]
+    isr = now.staying([broker for broker in complete if broker in state.isr] or complete)
     if state.leader in isr:
-        if isr == state.isr:
-            return state
-        return _changed(state, state.leader, isr, controller_epoch)
+        return state if isr == state.isr else _changed(now, state, state.leader, isr)
     if isr:
-        leader = next((each for each in assignment.replicas if each in isr), isr[0])
-        return _changed(state, leader, isr, controller_epoch)
-    if allow_unclean:
-        survivor = next(filter(is_online, assignment.replicas), NO_LEADER)
-        if survivor != NO_LEADER:
-            return PartitionState(survivor, state.leader_epoch + 1, (survivor,), controller_epoch, is_recovering=True)
-    return state if state.leader == NO_LEADER else _changed(state, NO_LEADER, state.isr, controller_epoch)
+        return _changed(now, state, next(broker for broker in now.assignment.replicas if broker in isr), isr)
+    return state if state.leader == NO_LEADER else _changed(now, state, NO_LEADER, state.isr)
 
 
-def preferred_state(
-    assignment: PartitionAssignment, state: PartitionState, is_online: IsOnline, controller_epoch: int
-) -> PartitionState | None:
+def recovered_state(now: Situation, state: PartitionState, replicas: Sequence[Replica]) -> PartitionState:
+    """Elect the best log if it is proven to be complete, or if all replicas have reported. Else go on waiting."""
+    if not replicas:
+        return state
+    choice = choose(replicas)
+    if choice.is_proven or not now.awaited({replica.broker for replica in replicas}):
+        return _changed(now, state, choice.isr[0], choice.isr)
+    # Apache's controller would elect any member of the ISR.
+    incomplete = [each.broker for each in replicas if each.integrity < Integrity.LIKELY and each.broker in state.isr]
+    if not incomplete:
+        return state
+    isr = tuple(broker for broker in state.isr if broker not in incomplete)
+    return state._replace(isr=isr, elr=(*state.elr, *incomplete), controller_epoch=now.controller_epoch)
+
+
+def unclean_state(now: Situation, state: PartitionState, leader: int) -> PartitionState:
+    """The state with a leader that may lack acknowledged records. Only its log counts from now on."""
+    return _changed(now, state._replace(isr=(), elr=(), is_recovering=True), leader, (leader,))
+
+
+def preferred_state(now: Situation, state: PartitionState) -> PartitionState | None:
     """The state with the first replica as the leader; None if it is offline or not in sync."""
-    preferred = assignment.replicas[0]
-    if preferred not in state.isr or not is_online(preferred):
+    preferred = now.assignment.replicas[0]
+    if state.leader == NO_LEADER or preferred not in state.isr or next_state(now, state) is not state:
         return None
-    return _changed(state, preferred, state.isr, controller_epoch)
+    return _changed(now, state, preferred, state.isr)
 
 
-def reassigned_state(
-    assignment: PartitionAssignment, state: PartitionState, is_online: IsOnline, controller_epoch: int
-) -> PartitionState | None:
+def reassigned_state(now: Situation, state: PartitionState) -> PartitionState | None:
     """The state at the end of a reassignment; None while not all of the new replicas are in sync."""
-    target = assignment.target
+    target = now.assignment.target
     if not set(target) <= set(state.isr):
         return None
-    leader = state.leader if state.leader in target else next(filter(is_online, target), NO_LEADER)
-    isr = tuple(each for each in state.isr if each in target)
-    return _changed(state, leader, isr, controller_epoch) if leader != NO_LEADER else None
+    isr = tuple(broker for broker in state.isr if broker in target)
+    return _changed(now, state, state.leader if state.leader in target else target[0], isr)
 
 
-def led_again(state: PartitionState, controller_epoch: int) -> PartitionState:
-    """The state with the same leader in a new epoch."""
-    return _changed(state, state.leader, state.isr, controller_epoch)
+def led_again(now: Situation, state: PartitionState) -> PartitionState:
+    """The state with the same leader in a new epoch, without replicas that are no longer assigned."""
+    replicas = now.assignment.replicas
+    isr = tuple(broker for broker in state.isr if broker in replicas) or state.isr
+    elr = tuple(broker for broker in state.elr if broker in replicas)
+    return _with_members(now, state._replace(leader_epoch=state.leader_epoch + 1), isr, elr, confirmed=())
 
 
-def _changed(state: PartitionState, leader: int, isr: tuple[int, ...], controller_epoch: int) -> PartitionState:
-    return PartitionState(leader, state.leader_epoch + 1, isr, controller_epoch, state.is_recovering)
+def altered_state(now: Situation, state: PartitionState, isr: tuple[int, ...], *, keeps_elr: bool) -> PartitionState:
+    """The state with the ISR that the leader asks for. ``keeps_elr``: it has fewer replicas than its minimum."""
+    elr = _left_out(now, state, isr) if keeps_elr else ()
+    return _with_members(now, state, isr, elr, confirmed=[broker for broker in isr if broker not in state.isr])
+
+
+def adopted_state(now: Situation, state: PartitionState, restarted: Container[int]) -> PartitionState:
+    """Add generations to a state without any: of Apache's controller, of an older version, or of a single replica."""
+    if state.generations or state.leader == NO_LEADER:
+        return state
+    confirmed = [broker for broker in state.isr if broker in now.online and broker not in restarted]
+    return _with_members(now, state, state.isr, state.elr, confirmed)._replace(controller_epoch=state.controller_epoch)
+
+
+def _changed(now: Situation, state: PartitionState, leader: int, isr: tuple[int, ...]) -> PartitionState:
+    # A leader without generations would not wait for the ELR.
+    elr = () if now.online.get(leader) == NO_GENERATION else _left_out(now, state, isr)
+    changed = state._replace(leader=leader, leader_epoch=state.leader_epoch + 1)
+    return _with_members(now, changed, isr, elr, confirmed=() if leader == NO_LEADER else isr)
+
+
+def _left_out(now: Situation, state: PartitionState, isr: tuple[int, ...]) -> tuple[int, ...]:
+    return tuple(each for each in (*state.elr, *state.isr) if each not in isr and each in now.assignment.replicas)
+
+
+def _with_members(
+    now: Situation, state: PartitionState, isr: tuple[int, ...], elr: tuple[int, ...], confirmed: Container[int]
+) -> PartitionState:
+    """``confirmed`` are the replicas whose running process is known to have every acknowledged record."""
+    before = dict(state.generations)
+    generations = tuple(
+        (broker, (now.online if broker in confirmed else before).get(broker, NO_GENERATION))
+        for broker in (sorted(isr + elr) if len(now.assignment.replicas) > 1 else ())
+    )
+    return state._replace(isr=isr, elr=elr, generations=generations, controller_epoch=now.controller_epoch)

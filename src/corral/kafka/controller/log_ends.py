@@ -1,15 +1,16 @@
 """Where the replicas of partitions without a leader end.
 
-An unclean election chooses the one with the newest records.
+Apache's brokers do not report their logs to the controller, so an unclean election asks them with ListOffsets.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from corral.kafka.controller.recovery import Replica, choose
 from corral.kafka.protocol.messages.data import (
     ListOffsetsPartition,
     ListOffsetsRequest,
@@ -27,7 +28,6 @@ if TYPE_CHECKING:
 DEBUGGER: Final = -2
 """The id of a replica that does not exist. Followers answer it, too."""
 _TIMEOUT_S: Final = 5.0
-"""A broker that takes longer counts as one without records."""
 
 
 class LogEnd(NamedTuple):
@@ -40,6 +40,14 @@ class LogEnd(NamedTuple):
 
 LogEnds = Mapping[int, LogEnd]
 """By the ids of the brokers."""
+
+
+def best_replica(reported: Sequence[Replica], others: Sequence[int], ends: LogEnds) -> int:
+    """The best of the replicas that have reported, unless one of the ``others`` has newer records."""
+    best = choose(reported).isr[0] if reported else None
+    ranked = {replica.broker: LogEnd(*replica.end) for replica in reported if replica.broker == best}
+    ranked |= {broker: ends.get(broker, LogEnd(-1, 1)) for broker in others}  # An unknown log beats an empty one.
+    return max(ranked, key=ranked.__getitem__)
 
 
 async def ask_for_ends(

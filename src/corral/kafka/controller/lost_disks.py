@@ -1,7 +1,7 @@
-"""Whether a broker that comes back with an empty disk may join its cluster yet.
+"""Whether a broker that comes back with an empty disk may join a cluster with Apache's brokers, or older ones.
 
-If it was the last replica in sync, the controller would let it lead with nothing, and the other replicas would delete
-what they have: all acknowledged records. So the broker waits until another replica leads.
+Their controllers do not compare logs. If this broker was the last replica in sync, they would let it lead with nothing,
+and the other replicas would delete what they have. So the broker waits until another replica leads.
 
 While it waits, it says so in a znode of its own. If all replicas of a partition have lost their records, there is
 nothing to wait for.
@@ -17,10 +17,13 @@ from typing import TYPE_CHECKING, Final
 from corral.client import ConnectionLoss, NodeExistsError, NoNodeError, SessionExpired
 from corral.kafka.metadata.znodes import (
     BROKERS,
+    NO_GENERATION,
     TOPICS,
     PartitionState,
+    Registration,
     TopicAssignment,
     ZnodeDataError,
+    broker_path,
     state_path,
     topic_path,
 )
@@ -89,6 +92,14 @@ async def _have_all_lost(zookeeper: Client, found: Mapping[str, Sequence[int]]) 
     return all(waiting.issuperset(replicas) for replicas in found.values())
 
 
+async def _lacks_generation(zookeeper: Client, broker_id: int) -> bool:
+    try:
+        registration = Registration.decode(broker_id, (await zookeeper.get(broker_path(broker_id))).data)
+    except (NoNodeError, ZnodeDataError):
+        return False
+    return registration.generation.number == NO_GENERATION
+
+
 async def _only_in_sync_here(
     zookeeper: Client, broker_id: int, directories: Sequence[Path], allows_unclean: Callable[[str], bool]
 ) -> dict[str, Sequence[int]]:
@@ -103,6 +114,8 @@ async def _only_in_sync_here(
         # The first broker of a cluster.
         return {}
     found: dict[str, Sequence[int]] = {}
+    if not any([await _lacks_generation(zookeeper, other) for other in sorted(running - {broker_id})]):
+        return found
     for topic in sorted(topics):
         try:
             assignment = TopicAssignment.decode(topic, (await zookeeper.get(topic_path(topic))).data)

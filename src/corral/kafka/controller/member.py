@@ -29,7 +29,7 @@ from corral.kafka.metadata.registration import (
     generate_broker_id,
 )
 from corral.kafka.metadata.topic_configs import TopicConfigs
-from corral.kafka.metadata.znodes import LOG_DIR_EVENTS, Endpoint, Registration, encode_log_dir_event
+from corral.kafka.metadata.znodes import LOG_DIR_EVENTS, Endpoint, Generation, Registration, encode_log_dir_event
 from corral.system.clock import Clock
 
 
@@ -56,6 +56,8 @@ class ClusterMember:
         self.static = static
         self.broker_id = -1
         self.cluster_id = ""
+        self.generation = Generation()
+        """Set when the logs are open."""
         self.metadata = MetadataCache()
         self.entity_configs = EntityConfigs(zookeeper, clock)
         self.peers = PeerFeatures(zookeeper, self.metadata, FeatureLevels(self.entity_configs))
@@ -115,7 +117,7 @@ class ClusterMember:
 
     def create_controller(self, endpoints: Sequence[Endpoint], rack: str | None, send: Send) -> None:
         """Build ``controller`` and ``topics``. They do nothing before :meth:`join`."""
-        registration = Registration(self.broker_id, tuple(endpoints), rack, (NEW_TRANSACTIONS,))
+        registration = Registration(self.broker_id, tuple(endpoints), rack, (NEW_TRANSACTIONS,), self.generation)
         self.controller = Controller(
             self.zookeeper,
             registration,

@@ -7,6 +7,7 @@ from copy import copy
 from itertools import zip_longest
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from corral.kafka.controller.recovery import Integrity
 from corral.kafka.metadata.cache import COMPLETE, LEADER_DURING_DELETE
 from corral.kafka.metadata.znodes import NO_LEADER, PartitionState, Registration
 from corral.kafka.protocol.messages.brokers import (
@@ -115,6 +116,7 @@ class RequestBatch:
             removing_replicas=list(assignment.removing),
             is_new=is_new,
             leader_recovery_state=int(state.is_recovering),
+            elr=list(state.elr),
         )
 
     def tell(self, broker: int, topic: Topic, index: int, partition: Partition) -> None:
@@ -144,6 +146,7 @@ class RequestBatch:
     def _metadata_state(self, topic: Topic, index: int, partition: Partition) -> UpdateMetadataPartitionState:
         self._topic_ids[topic.name] = topic.topic_id
         state, replicas = partition.state or _NO_STATE, partition.assignment.replicas
+        doubtful = [replica.broker for replica in partition.reported() if replica.integrity < Integrity.COMPLETE]
         return UpdateMetadataPartitionState(
             topic_name=topic.name,
             partition_index=index,
@@ -154,6 +157,8 @@ class RequestBatch:
             zk_version=partition.version or 0,
             replicas=list(replicas),
             offline_replicas=[each for each in replicas if not self._is_online(topic.name, index, each)],
+            elr=[broker for broker in state.elr if broker not in doubtful],
+            last_known_elr=[broker for broker in state.elr if broker in doubtful],
         )
 
     def take(self) -> Iterator[BrokerRequest]:

@@ -17,6 +17,7 @@ from typing import Any, Final, TypeVar
 from corral.client import Client, ConnectionLoss, NodeExistsError, NoNodeError, Znode
 from corral.kafka.controller.cluster import Cluster
 from corral.kafka.controller.reachability import Reachability
+from corral.kafka.controller.recovery_log import log_unproven
 from corral.kafka.controller.request_batch import LiveBroker
 from corral.kafka.controller.store import Store
 from corral.kafka.metadata.znodes import (
@@ -160,6 +161,8 @@ class Term:
             writes = [write async for write in in_turns(self.cluster.examine(), _PARTITION_US) if write is not None]
             if writes:
                 await self._store.perform(writes, self.cluster)
+                log_unproven(self.cluster.unproven)
+                self.cluster.unproven.clear()
                 await Turn().run(self.cluster.announce_assignments())
             for broker, message in self.cluster.take_messages():
                 if broker != self.cluster.controller_id:

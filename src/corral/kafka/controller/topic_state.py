@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from corral.kafka.controller.recovery import Replica, assess
 from corral.kafka.metadata.znodes import PartitionAssignment, PartitionState, TopicAssignment
+from corral.kafka.protocol.messages.brokers import LogReport
 
 
 class Partition:
     """A partition: where its replicas are, and what its state znode contains."""
 
-    __slots__ = ("assignment", "is_new", "is_unreadable", "state", "version")
+    __slots__ = ("assignment", "is_new", "is_unreadable", "reports", "state", "version")
 
     def __init__(self, assignment: PartitionAssignment) -> None:
         self.assignment = assignment
@@ -19,6 +21,14 @@ class Partition:
         """Whether no broker has heard of it yet."""
         self.is_unreadable = False
         """Whether the state znode contains something else, so that nothing can be decided."""
+        self.reports: dict[int, LogReport] | None = None
+        """While it has no leader: how running brokers have described their logs in this leader epoch."""
+
+    def reported(self) -> list[Replica]:
+        """The replicas of ``reports``, each with its integrity."""
+        if not self.reports or self.state is None:
+            return []
+        return assess(self.assignment.replicas, self.reports, self.state.candidates)
 
 
 class Topic:

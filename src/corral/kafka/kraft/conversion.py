@@ -155,7 +155,8 @@ def _state(result: Conversion, name: str, partition: PartitionRecord) -> znodes.
         result.notes.append(f"{name} has no replica that surely has all records. Its last leader, {isr[0]}, will lead")
     elif not isr:
         result.notes.append(f"{name} has no replica that may lead. After the start: corral topic elect --unclean")
-    return znodes.PartitionState(znodes.NO_LEADER, partition.leader_epoch, tuple(isr), 0, is_recovering)
+    elr = tuple(broker for broker in partition.eligible_leader_replicas or () if broker not in isr)
+    return znodes.PartitionState(znodes.NO_LEADER, partition.leader_epoch, tuple(isr), 0, is_recovering, elr)
 
 
 def _topic_config(result: Conversion, topic: str, config: Mapping[str, str]) -> dict[str, str]:

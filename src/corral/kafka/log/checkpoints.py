@@ -122,6 +122,16 @@ def encode_clean_shutdown(broker_epoch: int) -> bytes:
     return json.dumps({"version": 0, "brokerEpoch": broker_epoch}, separators=(",", ":")).encode()
 
 
+def is_broker_shutdown(path: Path) -> bool:
+    """Whether a registered broker has left the marker of a clean stop. Tools leave it after any kind of stop."""
+    try:
+        # The file was empty before Kafka 3.7.
+        content = path.read_bytes()
+        return not content or int(json.loads(content)["brokerEpoch"]) >= 0
+    except (OSError, ValueError, KeyError, TypeError):
+        return False
+
+
 def encode_topic_id(topic_id: bytes) -> bytes:
     """The content of ``partition.metadata``."""
     text = base64.urlsafe_b64encode(topic_id).rstrip(b"=").decode("ascii")

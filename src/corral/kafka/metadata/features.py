@@ -39,7 +39,7 @@ FEATURES: Final = {
     STREAMS_VERSION: Feature(0, 1, 29),
     TRANSACTION_VERSION: Feature(0, 2, 24),
     # `kafka-features.sh upgrade --release-version` names these too, so they are listed.
-    "eligible.leader.replicas.version": Feature(0, 1, why_fixed="the last members of an ISR always stay eligible"),
+    "eligible.leader.replicas.version": Feature(0, 1, why_fixed="eligible leader replicas are always on"),
     "kraft.version": Feature(0, 1, why_fixed="controller.quorum.voters alone decides whether the voters are static"),
     METADATA_VERSION: Feature(7, 33, why_fixed="Corral stores its metadata in one format"),
 }

@@ -8,17 +8,19 @@ from contextlib import suppress
 from random import Random
 from typing import Final
 
-from corral.client import Client, ConnectionLoss, NodeExistsError, NoNodeError
+from corral.client import Client, ConnectionLoss, NodeExistsError, NoNodeError, TransactionError
 from corral.kafka.metadata.znodes import (
     BROKER_ID_SEQUENCE,
     CLUSTER_ID,
     CONTROLLER,
+    NO_GENERATION,
     PERSISTENT,
     Registration,
     ZnodeDataError,
     broker_path,
     decode_cluster_id,
     encode_cluster_id,
+    generation_path,
     uuid_text,
 )
 
@@ -85,11 +87,18 @@ async def register(zookeeper: Client, registration: Registration, now_ms: int) -
     data = registration.encode(now_ms)
     while True:
         try:
-            return (await zookeeper.create(path, data, ephemeral=True)).zxid
+            async with zookeeper.transaction() as transaction:
+                transaction.create(path, data, ephemeral=True)
+                if registration.generation.number != NO_GENERATION:
+                    # From now on the broker may get records, so earlier copies of its directories are old.
+                    transaction.set(generation_path(registration.broker_id), registration.generation.encode())
         except ConnectionLoss:
             await zookeeper.connected()
-        except NodeExistsError:
-            pass
+        except TransactionError as error:
+            if error.index and isinstance(error.__cause__, NoNodeError):
+                await zookeeper.ensure(generation_path(registration.broker_id))
+            elif not isinstance(error.__cause__, NodeExistsError):
+                raise (error.__cause__ or error) from None
         try:
             found = await zookeeper.get(path)
         except NoNodeError:

@@ -20,11 +20,15 @@ if TYPE_CHECKING:
     from corral.kafka.protocol.partitions import PartitionKey
 
 NO_LEADER: Final = -1
+NO_GENERATION: Final = 0
+"""Of Apache's brokers and of older versions, which neither report their logs nor wait for eligible leader replicas."""
 
 CLUSTER_ID: Final = "/cluster/id"
 BROKERS: Final = "/brokers/ids"
 TOPICS: Final = "/brokers/topics"
 BROKER_ID_SEQUENCE: Final = "/brokers/seqid"
+GENERATIONS: Final = "/brokers/generations"
+"""Has a child for each broker. Its data is the controller epoch since which all controllers have known the ELR."""
 CONTROLLER: Final = "/controller"
 CONTROLLER_EPOCH: Final = "/controller_epoch"
 CONFIG: Final = "/config"
@@ -122,6 +126,30 @@ class Endpoint(NamedTuple):
     port: int
 
 
+class Generation(NamedTuple):
+    """One start of a broker. ``/brokers/generations/ID`` has the last one that has registered."""
+
+    number: int = NO_GENERATION
+    directory_ids: tuple[str, ...] = ()
+
+    def encode(self) -> bytes:
+        return _dump({"version": 1, **self._asdict()})
+
+    @classmethod
+    def decode(cls, path: str, data: bytes) -> Generation:
+        """Raises ZnodeDataError."""
+        with _expected(path, "the generation of a broker"):
+            return _parse_generation(_load(path, data) if data else None)
+
+
+def _parse_generation(value: Mapping[str, Any] | None) -> Generation:
+    return Generation() if value is None else Generation(int(value["number"]), tuple(value["directory_ids"]))
+
+
+def generation_path(broker_id: int) -> str:
+    return f"{GENERATIONS}/{broker_id}"
+
+
 class Registration(NamedTuple):
     """What a broker says about itself while it runs, in ``/brokers/ids/ID``."""
 
@@ -130,6 +158,7 @@ class Registration(NamedTuple):
     rack: str | None = None
     features: tuple[tuple[str, int, int], ...] = ()
     """Features that the broker supports, each with its lowest and its highest level."""
+    generation: Generation = Generation()
 
     def encode(self, timestamp_ms: int) -> bytes:
         plain = next((each for each in self.endpoints if each.security_protocol == "PLAINTEXT"), None)
@@ -145,6 +174,8 @@ class Registration(NamedTuple):
         }
         if self.rack is not None:
             value["rack"] = self.rack
+        if self.generation.number != NO_GENERATION:
+            value["corral_generation"] = self.generation._asdict()
         return _dump(value)
 
     @classmethod
@@ -161,7 +192,8 @@ class Registration(NamedTuple):
                 (str(name), int(levels["min_version"]), int(levels["max_version"]))
                 for name, levels in (value.get("features") or {}).items()
             )
-            return cls(broker_id, tuple(endpoints), value.get("rack"), features)
+            generation = _parse_generation(value.get("corral_generation"))
+            return cls(broker_id, tuple(endpoints), value.get("rack"), features, generation)
 
 
 def known_broker_path(broker_id: int) -> str:
@@ -270,6 +302,16 @@ class PartitionState(NamedTuple):
     controller_epoch: int
     is_recovering: bool = False
     """Whether the leader was elected although it may lack acknowledged records."""
+    elr: tuple[int, ...] = ()
+    """Eligible leader replicas (KIP-966): nothing was acknowledged without them since they have left the ISR."""
+    generations: tuple[tuple[int, int], ...] = ()
+    """Each broker of ISR and ELR, with its generation when it was last in sync. Empty for a single replica."""
+
+    @property
+    def candidates(self) -> dict[int, int]:
+        """ISR and ELR, with their generations."""
+        known = dict(self.generations)
+        return {broker: known.get(broker, NO_GENERATION) for broker in self.isr + self.elr}
 
     def encode(self) -> bytes:
         value: dict[str, Any] = {
@@ -281,6 +323,11 @@ class PartitionState(NamedTuple):
         }
         if self.is_recovering:
             value["leader_recovery_state"] = 1
+        # Controllers that do not know these keys drop them when they write the state.
+        if self.elr:
+            value["corral_elr"] = self.elr
+        if self.generations:
+            value["corral_generations"] = dict(self.generations)
         return _dump(value)
 
     @classmethod
@@ -294,6 +341,8 @@ class PartitionState(NamedTuple):
                 tuple(map(int, value["isr"])),
                 int(value["controller_epoch"]),
                 value.get("leader_recovery_state", 0) == 1,
+                tuple(map(int, value.get("corral_elr", ()))),
+                tuple((int(broker), int(number)) for broker, number in value.get("corral_generations", {}).items()),
             )
 
 

@@ -257,6 +257,12 @@ def _controller(broker: Broker) -> Iterator[Metric]:
     yield _gauge(f"{prefix}preferredreplicaimbalancecount", away)
     elections, unclean = (0, 0) if cluster is None else (cluster.elections, cluster.unclean_elections)
     yield Metric("kafka_controller_controllerstats_uncleanleaderelections_total", COUNTER, [Sample(unclean)])
+    yield Metric(
+        "corral_controller_unproven_elections_total",
+        COUNTER,
+        [Sample(0 if cluster is None else cluster.unproven_elections)],
+        "Partitions that got the best log of all replicas as their leader, because none was known to be complete.",
+    )
     name = "kafka_controller_controllerstats_leaderelectionrateandtimems"
     yield Metric(name, SUMMARY, [Sample(elections, suffix="_count")], "Partitions that got another leader.")
 

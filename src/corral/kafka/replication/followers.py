@@ -60,13 +60,21 @@ class Followers:
     the old or in the new ISR.
     """
 
-    __slots__ = ("_counted", "_epoch_start", "_followers", "_joining", "_own_id", "isr", "wanted")
+    __slots__ = ("_counted", "_epoch_start", "_followers", "_joining", "_own_id", "elr", "isr", "wanted")
 
     def __init__(
-        self, own_id: int, replicas: Iterable[int], isr: Collection[int], epoch_start: int, now_ms: int
+        self,
+        own_id: int,
+        replicas: Iterable[int],
+        isr: Collection[int],
+        epoch_start: int,
+        now_ms: int,
+        elr: Collection[int] = (),
     ) -> None:
         self.isr = tuple(isr)
         """What the controller has written."""
+        self.elr = tuple(elr)
+        """The controller may elect these replicas, too, so the high watermark waits for them (KIP-966)."""
         self.wanted: tuple[int, ...] | None = None
         """The ISR that this leader has asked the controller for."""
         self._own_id = own_id
@@ -87,7 +95,7 @@ class Followers:
         return self._followers[broker]
 
     def _count(self) -> None:
-        counted = {*self.isr, *(self.wanted or ()), *self._joining}
+        counted = {*self.isr, *self.elr, *(self.wanted or ()), *self._joining}
         self._counted = tuple(follower for broker, follower in self._followers.items() if broker in counted)
 
     @property
@@ -167,10 +175,11 @@ class Followers:
         for broker in set(self.wanted or ()).difference(self.isr):
             self._followers[broker].refused_ms = now_ms
             self._joining.discard(broker)
-        self.settle(self.isr)
+        self.settle(self.isr, self.elr)
 
-    def settle(self, isr: Collection[int]) -> None:
+    def settle(self, isr: Collection[int], elr: Collection[int] = ()) -> None:
         """The controller has written an ISR."""
+        self.elr = tuple(elr)
         self.isr = tuple(isr)
         self.wanted = None
         self._joining -= set(isr)

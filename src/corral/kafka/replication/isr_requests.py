@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.protocol.errors import ErrorCode
@@ -76,6 +76,12 @@ class IsrRequests:
         if not self._sent:
             self._send()
 
+    def release_elrs(self, partitions: Iterable[Partition]) -> None:
+        """Call this when partitions have got another state or another minimum ISR."""
+        self._waiting.update((partition, None) for partition in partitions if partition.release_elr())
+        if not self._sent:
+            self._send()
+
     def _send(self) -> None:
         self._sent = tuple(each for each in self._waiting if _wanted(each) is not None)
         self._waiting.clear()
@@ -98,6 +104,7 @@ class IsrRequests:
                 partition_index=partition.index,
                 leader_epoch=partition.leader_epoch,
                 partition_epoch=partition.partition_epoch,
+                keeps_elr=len(wanted) < partition.min_isr,
             )
             if with_epochs:
                 data.new_isr_with_epochs = [
@@ -140,7 +147,7 @@ class IsrRequests:
                 "other replicas are in sync now of %d partitions: of %r those on the brokers %s",
                 *(len(changed), changed[0], ", ".join(map(str, changed[0].isr))),
             )
-        self._send()
+        self.release_elrs(sent)
 
     def _settle(self, partition: Partition, result: AlterPartitionResponsePartitionData) -> bool:
         """Act on the result for one partition. Returns whether its ISR has changed."""
@@ -150,7 +157,7 @@ class IsrRequests:
                     self.expansions += 1
                 elif len(result.isr) < len(partition.isr):
                     self.reductions += 1
-                partition.settle_isr(result.isr, result.partition_epoch)
+                partition.settle_isr(result.isr, result.partition_epoch, result.elr)
                 return True
         elif result.error_code in _REFUSED:
             self.failures += 1

@@ -172,10 +172,12 @@ class Partition:
             if len(self.replicas) < 2:
                 self.followers = None
             elif self.followers is None:
-                self.followers = Followers(self._broker_id, self.replicas, self.isr, self.log.end_offset, now_ms)
+                self.followers = Followers(
+                    self._broker_id, self.replicas, self.isr, self.log.end_offset, now_ms, state.elr
+                )
             else:
                 self.followers.set_replicas(self.replicas, now_ms)
-                self.followers.settle(self.isr)
+                self.followers.settle(self.isr, state.elr)
             self._update_high_watermark()
         return has_changed
 
@@ -233,12 +235,17 @@ class Partition:
 
     @property
     def has_enough_replicas(self) -> bool:
-        """Whether writes with all acknowledgements are accepted.
+        """Whether writes with all acknowledgements are accepted."""
+        return len(self.isr) >= self.min_isr
+
+    @property
+    def min_isr(self) -> int:
+        """The smallest ISR with which the high watermark advances.
 
         Replicas that a reassignment adds are not needed before it ends. Otherwise clients could not write to a
         partition with one replica while that moves.
         """
-        return len(self.isr) >= min(self.log.config.min_insync_replicas, len(self.replicas) - self._coming)
+        return min(self.log.config.min_insync_replicas, len(self.replicas) - self._coming)
 
     def append(
         self,
@@ -363,13 +370,24 @@ class Partition:
         self._update_high_watermark()
         return bool(laggards)
 
-    def settle_isr(self, isr: Collection[int], partition_epoch: int) -> None:
+    def release_elr(self) -> bool:
+        """With enough replicas in sync, the leader need not wait for the eligible leader replicas.
+
+        Returns whether the controller must be asked to confirm the ISR in ``followers.wanted``, which empties the ELR.
+        """
+        followers = self.followers
+        if followers is None or not followers.elr or followers.wanted is not None or not self.has_enough_replicas:
+            return False
+        followers.want(followers.isr)
+        return True
+
+    def settle_isr(self, isr: Collection[int], partition_epoch: int, elr: Collection[int] = ()) -> None:
         """The controller has written an ISR."""
         if self.followers is None or partition_epoch < self.partition_epoch:
             return
         self.partition_epoch = partition_epoch
         self.isr = tuple(isr)
-        self.followers.settle(isr)
+        self.followers.settle(isr, elr)
         self._update_high_watermark()
 
     def refuse_isr(self, now_ms: int) -> None:

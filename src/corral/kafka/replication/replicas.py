@@ -13,6 +13,7 @@ from corral.kafka.protocol.messages.brokers import (
     LeaderAndIsrRequest,
     LeaderAndIsrResponse,
     LeaderAndIsrTopicError,
+    LogReport,
     StopReplicaPartitionError,
     StopReplicaRequest,
     StopReplicaResponse,
@@ -67,12 +68,20 @@ class Replicas:
         self._live_brokers: frozenset[int] = frozenset()
         self.on_leadership: list[Callable[[Partition], None]] = []
         """Called when this broker has begun or ended to lead a partition, and when the leader epoch has changed."""
+        self.on_states: Callable[[list[Partition]], None] = lambda _: None
+        """Called with the replicas whose state a message of the controller has named."""
+        self.report_logs: Callable[[list[Partition]], list[LogReport]] = lambda _: []
+        """Describes the logs of partitions without a leader to the controller."""
         self.on_deleted: list[Callable[[str], None]] = []
         """Called with the topic when the controller has ordered this broker to delete a replica."""
 
     def __iter__(self) -> Iterator[Partition]:
         for partitions in tuple(self.topics.values()):
             yield from tuple(partitions.values())
+
+    def of_topic(self, topic: str | None) -> Iterable[Partition]:
+        """The replicas of a topic; None: of all topics."""
+        return self if topic is None else self.topics.get(topic, {}).values()
 
     def topic_name(self, topic_id: bytes) -> str | None:
         """The topic with an id, if this broker has replicas of it: it may not know its metadata yet."""
@@ -90,10 +99,13 @@ class Replicas:
         self._controller_epoch = request.controller_epoch
         topics = []
         errors = []
+        applied = []
         for topic in request.topic_states:
             results = []
             for state in topic.partition_states:
                 code = self._apply(topic.topic_name, topic.topic_id, state)
+                if not code and (partition := self.find(topic.topic_name, state.partition_index)) is not None:
+                    applied.append(partition)
                 results.append(LeaderAndIsrPartitionError(partition_index=state.partition_index, error_code=code))
                 errors.append(
                     LeaderAndIsrPartitionError(
@@ -101,7 +113,9 @@ class Replicas:
                     )
                 )
             topics.append(LeaderAndIsrTopicError(topic_id=topic.topic_id, partition_errors=results))
-        return LeaderAndIsrResponse(topics=topics, partition_errors=errors)
+        self.on_states(applied)
+        reports = self.report_logs([partition for partition in applied if partition.leader < 0])
+        return LeaderAndIsrResponse(topics=topics, partition_errors=errors, log_reports=reports)
 
     def _apply(self, topic: str, topic_id: bytes, state: LeaderAndIsrPartitionState) -> ErrorCode:
         if self.broker_id not in state.replicas:

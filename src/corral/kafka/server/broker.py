@@ -9,6 +9,7 @@ import asyncio
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -76,6 +77,7 @@ from corral.kafka.server.handlers.table import VERSIONS, bind_handlers
 from corral.kafka.server.handlers.topics import TopicHandlers
 from corral.kafka.server.handlers.transactions import TransactionHandlers
 from corral.kafka.server.log_ownership import LogOwnership
+from corral.kafka.server.log_reports import open_logs, report_logs
 from corral.kafka.server.metrics.requests import RequestMetrics
 from corral.kafka.server.metrics.traffic import Traffic
 from corral.kafka.server.network.connection_rates import ConnectionRates
@@ -251,6 +253,7 @@ class Broker:
             self.loop.call_later,
             self.clock,
         )
+        self.replicas.on_states = self.isr_requests.release_elrs
         self.metadata.on_update(lambda: self.replicas.set_live_brokers(self.metadata.brokers.keys()))
         self.self_fencing = SelfFencing(
             self.replicas,
@@ -309,7 +312,8 @@ class Broker:
     async def _start_storage(self) -> None:
         """Open the logs, which takes long after a crash, and build what follows their leadership."""
         config, member = self.config, self.member
-        await self._machine.run_aside(lambda: self.logs.open(self.node_id, self.member.cluster_id))
+        member.generation = await open_logs(self.logs, member, self._machine)
+        self.replicas.report_logs = partial(report_logs, self.logs, member.generation.number)
         dead_letters = DeadLetters(
             config.groups,
             self.limited_log,
@@ -372,6 +376,7 @@ class Broker:
         self.logs.on_available = self._request_roles
         self.logs.start(self.loop)
         self.member.topic_configs.on_change(self._reconfigurer.configure_topic)
+        self.member.topic_configs.on_change(lambda topic: self.isr_requests.release_elrs(self.replicas.of_topic(topic)))
         self.member.entity_configs.on_change(self.throttling.configure)
         self.member.entity_configs.on_change(self._connection_rates.configure)
 

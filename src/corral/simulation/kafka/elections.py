@@ -65,7 +65,7 @@ class Elections:
     def _note(self, partition: int, state: PartitionState) -> None:
         before = self._states[partition]
         self._states[partition] = state
-        if before is None or state.leader in (NO_LEADER, *before.isr):
+        if before is None or state.leader in (NO_LEADER, *before.isr, *before.elr):
             return
         self.unclean[partition].add(state.leader_epoch)
         if not self._allows_unclean:

@@ -20,8 +20,10 @@ from corral.kafka.log.checkpoints import (
     MetaProperties,
     encode_clean_shutdown,
     encode_offsets,
+    is_broker_shutdown,
     read_offsets,
 )
+from corral.kafka.log.dirs.integrity import BrokerStart, DirectoryIntegrity
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.log.recovery.loading import LastStop
 from corral.kafka.protocol.partitions import PartitionKey
@@ -79,9 +81,12 @@ class LogDirectory:
         self.failure: StorageError | None = None
         """Why it cannot be used any more."""
         self.logs: dict[PartitionKey, PartitionLog] = {}
+        self.integrity: DirectoryIntegrity | None = None
+        """Set by :meth:`begin_generation`."""
+        self._formatted_id: str | None = None
         self._filesystem = filesystem
         self._lock: DirectoryLock | None = None
-        self._was_clean = False
+        self._was_clean = self._was_broker_shutdown = False
         self._recovery_points: dict[PartitionKey, int] = {}
         self._start_offsets: dict[PartitionKey, int] = {}
         self._high_watermarks: dict[PartitionKey, int] = {}
@@ -106,6 +111,7 @@ class LogDirectory:
         self._check_identity(broker_id, cluster_id)
         marker = self.path / CLEAN_SHUTDOWN
         self._was_clean = marker.exists()
+        self._was_broker_shutdown = is_broker_shutdown(marker)
         self._recovery_points = self._read(RECOVERY_POINTS)
         self._start_offsets = self._read(START_OFFSETS)
         self._high_watermarks = self._read(HIGH_WATERMARKS)
@@ -129,6 +135,25 @@ class LogDirectory:
             raise StorageError(f"the logs belong to broker {found.broker_id}, this is broker {broker_id}", path)
         if found.cluster_id not in (None, cluster_id):
             raise StorageError(f"the logs belong to cluster {found.cluster_id}, this is cluster {cluster_id}", path)
+        self._formatted_id = found.others.get("directory.id")
+
+    def begin_generation(self, start: BrokerStart, new_id: str) -> str:
+        """Note what may have happened to the logs, which are loaded now. Returns the id of the directory."""
+        self.integrity = DirectoryIntegrity(
+            self.path,
+            self._filesystem,
+            start,
+            self.logs,
+            new_id=self._formatted_id or new_id,
+            was_clean=self._was_broker_shutdown,
+        )
+        self._write_integrity()
+        return self.integrity.directory_id
+
+    def _write_integrity(self) -> None:
+        if self.integrity is not None:
+            with self._writing:
+                self.integrity.save(tuple(self.logs.items()))
 
     def _read(self, name: str) -> dict[PartitionKey, int]:
         try:
@@ -159,6 +184,8 @@ class LogDirectory:
         """
         for offsets in (self._recovery_points, self._start_offsets, self._high_watermarks, self._cleaned_offsets):
             offsets.pop(partition, None)
+        if self.integrity is not None:
+            self.integrity.forget(partition)
         if partition in self._recorded:
             self.write_checkpoints()
 
@@ -175,6 +202,7 @@ class LogDirectory:
 
     def write_high_watermarks(self) -> None:
         """Write down how far each log is replicated. It may run in a thread. Raises StorageError."""
+        self._write_integrity()
         logs = tuple(self.logs.items())
         if any(each.synced.recovery_start < self._recorded.get(key, 0) for key, each in logs):
             # Records at the end were removed. The next start has to check those that were written in their place.
@@ -188,6 +216,7 @@ class LogDirectory:
 
     def mark_clean(self, broker_epoch: int) -> None:
         """Note that all logs are closed and synced, so that the next start need not check them."""
+        self._write_integrity()
         replace_file(self.path / CLEAN_SHUTDOWN, encode_clean_shutdown(broker_epoch), self._filesystem)
 
     def close(self) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from corral.kafka.protocol.schema import (
     Message,
     Struct,
@@ -15,6 +17,9 @@ from corral.kafka.protocol.schema import (
     uuid,
 )
 from corral.kafka.protocol.structs import SharedStruct
+
+PRIVATE_TAG: Final = 100
+"""Corral's own tagged fields begin here, far above those of Apache's brokers, which skip them."""
 
 
 class LeaderAndIsrPartitionState(SharedStruct):
@@ -30,6 +35,7 @@ class LeaderAndIsrPartitionState(SharedStruct):
     removing_replicas: list[int] = array(int32, "3+", ignorable=True)
     is_new: bool = boolean("1+", ignorable=True)
     leader_recovery_state: int = int8("6+")
+    elr: list[int] = array(int32, tag=PRIVATE_TAG, tagged="4+", ignorable=True)
 
 
 class LeaderAndIsrTopicState(Struct):
@@ -68,12 +74,30 @@ class LeaderAndIsrTopicError(Struct):
     partition_errors: list[LeaderAndIsrPartitionError] = array(LeaderAndIsrPartitionError)
 
 
+class LogReport(Struct):
+    """A replica's log while its partition has no leader. See ``kafka/log/dirs/integrity.py`` for the generations."""
+
+    topic_id: bytes = uuid()
+    partition_index: int = int32()
+    leader_epoch: int = int32()
+    generation: int = int64()
+    killed: int = int64()
+    truncated: int = int64()
+    replaced: int = int64()
+    start_offset: int = int64()
+    high_watermark: int = int64()
+    end_offset: int = int64()
+    epochs: list[int] = array(int32)
+    epoch_start_offsets: list[int] = array(int64)
+
+
 class LeaderAndIsrResponse(Message, key=4, versions="0-7", flexible="4+"):
     """The result for each partition."""
 
     error_code: int = int16()
     partition_errors: list[LeaderAndIsrPartitionError] = array(LeaderAndIsrPartitionError, "0-4")
     topics: list[LeaderAndIsrTopicError] = array(LeaderAndIsrTopicError, "5+")
+    log_reports: list[LogReport] = array(LogReport, tag=PRIVATE_TAG, tagged="5+", ignorable=True)
 
 
 class StopReplicaPartitionV0(Struct):
@@ -133,6 +157,8 @@ class UpdateMetadataPartitionState(Struct):
     zk_version: int = int32()
     replicas: list[int] = array(int32)
     offline_replicas: list[int] = array(int32, "4+", ignorable=True)
+    elr: list[int] = array(int32, tag=PRIVATE_TAG, tagged="6+", ignorable=True)
+    last_known_elr: list[int] = array(int32, tag=PRIVATE_TAG + 1, tagged="6+", ignorable=True)
 
 
 class UpdateMetadataTopicState(Struct):
@@ -206,6 +232,7 @@ class AlterPartitionRequestPartitionData(Struct):
     new_isr_with_epochs: list[AlterPartitionBrokerState] = array(AlterPartitionBrokerState, "3+")
     leader_recovery_state: int = int8("1+")
     partition_epoch: int = int32()
+    keeps_elr: bool = boolean(tag=PRIVATE_TAG, tagged="0+")
 
 
 class AlterPartitionRequestTopicData(Struct):
@@ -230,6 +257,7 @@ class AlterPartitionResponsePartitionData(Struct):
     isr: list[int] = array(int32)
     leader_recovery_state: int = int8("1+", ignorable=True)
     partition_epoch: int = int32()
+    elr: list[int] = array(int32, tag=PRIVATE_TAG, tagged="0+")
 
 
 class AlterPartitionResponseTopicData(Struct):

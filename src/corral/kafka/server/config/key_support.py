@@ -34,8 +34,9 @@ NO_EFFECT: Final = _keys(
     auto.include.jmx.reporter kafka.metrics.polling.interval.secs metrics.num.samples metrics.recording.level
     metrics.sample.window.ms
     """
-    # All group protocols are always on, and Corral speaks one version between brokers.
+    # All group protocols and the ELR are always on, and Corral speaks one version between brokers.
     """
+    eligible.leader.replicas.enable
     group.coordinator.new.enable group.coordinator.rebalance.protocols group.share.enable inter.broker.protocol.version
     """
     # When the broker renews its own ticket or token. Corral gets a new one when a login needs it.
@@ -193,7 +194,6 @@ RESTRICTED: Final = {
     ),
     **_restrict("Corral's controller uses inter.broker.listener.name", "control.plane.listener.name"),
     **_restrict("Corral does not migrate to KRaft", "zookeeper.metadata.migration.enable", "false"),
-    **_restrict("Corral has no eligible leader replicas (KIP-966)", "eligible.leader.replicas.enable", "false"),
     **_restrict("Corral has no two-phase commit (KIP-939)", "transaction.two.phase.commit.enable", "false"),
     **_restrict("Corral has its own limits for decompressed batches", "max.decompressed.message.bytes", "2147483639"),
 }

@@ -139,6 +139,7 @@ class ControllerHandlers:
         named = [(topic.topic, index) for topic in wanted or () for index in topic.partitions]
         ends: Mapping[PartitionKey, LogEnds] = {}
         if message.election_type == _UNCLEAN and self.controller.is_active:
+            await self.controller.reports_received()
             ends = await find_log_ends(self.metadata, self.links.ask, None if wanted is None else set(named))
 
         remaining = None if wanted is None else list(dict.fromkeys(named))

@@ -270,12 +270,12 @@ class MetadataHandlers:
             state = topic.partitions.get(index)
             # The controller has not announced a partition whose replicas have all been offline since its creation.
             partition = DescribeTopicPartitionsResponsePartition(partition_index=index, leader_id=-1)
-            # The last members of an ISR stay in it, so there are no eligible leader replicas beside them.
             partition.eligible_leader_replicas = partition.last_known_elr = []
             if state is not None:
                 partition.leader_id = state.leader if cache.endpoint(state.leader, request.listener) else -1
                 partition.leader_epoch = state.leader_epoch
                 partition.replica_nodes, partition.isr_nodes = state.replicas, state.isr
+                partition.eligible_leader_replicas, partition.last_known_elr = state.elr, state.last_known_elr
                 partition.offline_replicas = _offline_replicas(cache, state, request.listener)
             described.partitions.append(partition)
             await turn.spend(_PARTITION_US)

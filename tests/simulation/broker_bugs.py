@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from corral.kafka.controller import leadership
 from corral.kafka.controller.cluster import Cluster
 from corral.kafka.groups.consumer.member import ConsumerMember
 from corral.kafka.groups.offsets.committed import CommittedOffsets
@@ -122,24 +123,13 @@ def isr_shrunk_before_the_controller_agrees(patch: Patch) -> None:
 
 def restarted_broker_in_the_isr(patch: Patch) -> None:
     """KIP-903: nobody notices that a broker has restarted since it was in sync."""
-    load = Cluster.load_state
-    patch.setattr(
-        Cluster,
-        "load_state",
-        lambda self, topic, index, state, version, written=None: load(self, topic, index, state, version),
-    )
+    patch.setattr(leadership.Situation, "has_restarted", lambda *_: False)
 
 
 def unclean_elections(patch: Patch) -> None:
     """Before KIP-106 the default: any replica may lead if the in-sync ones are down."""
-    patch.setattr(Cluster, "_next_state", _always_unclean(Cluster._next_state))
-
-
-def _always_unclean(next_state: Callable[..., Any]) -> Callable[..., Any]:
-    def unclean(*arguments: Any, allow_unclean: bool) -> Any:
-        return next_state(*arguments, allow_unclean=True)
-
-    return unclean
+    init = Cluster.__init__
+    patch.setattr(Cluster, "__init__", lambda *given, **named: init(*given, **named | {"allows_unclean": bool}))
 
 
 def deposed_leader_acknowledges(patch: Patch) -> None:

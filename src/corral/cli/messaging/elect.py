@@ -27,8 +27,8 @@ def elect(cluster: Cluster, names: tuple[str, ...], unclean: bool, as_json: bool
     """Let the first replica of each partition lead it again, after a broker has come back.
 
     Without a TOPIC these are all topics. With --unclean, a partition that has lost all complete replicas is led by the
-    one with the newest records that is left. Acknowledged records that it lacks are then lost, even if a complete
-    replica comes back later.
+    one with the newest records that is left. Acknowledged records that it lacks are then lost: a complete replica that
+    comes back later only sets them aside.
     """
     chosen = [
         each

@@ -86,13 +86,11 @@ class ClusterReport:
         found = []
         missing = self.state.missing_brokers
         if self.offline:
-            complete = sorted({broker for each in self.offline for broker in each.in_sync})
             found.append(
                 Finding(
                     Condition.FAILING,
                     f"{_count(self.offline)} offline: clients can neither write nor read {_names(self.offline)}",
-                    f"start {_brokers(complete or missing)}, which {'has' if len(complete) == 1 else 'have'} the newest"
-                    " records; if they are lost for good, `corral topic elect --unclean` takes what is left",
+                    f"{self._awaited()}; if they are lost for good, `corral topic elect --unclean` takes what is left",
                 )
             )
         if self.below_minimum:
@@ -135,6 +133,22 @@ class ClusterReport:
                 )
             )
         return found
+
+    def _awaited(self) -> str:
+        """What gives the offline partitions a leader. After an unclean stop, the controller compares all replicas."""
+        running = self.state.brokers.keys()
+        absent = {broker for each in self.offline for broker in each.replicas} - running
+        failed = {broker for each in self.offline for broker in each.offline} & running
+        in_sync = absent.intersection(broker for each in self.offline for broker in each.in_sync)
+        steps = []
+        if in_sync:
+            has = "has" if len(in_sync) == 1 else "have"
+            steps.append(f"start {_brokers(sorted(in_sync))}, which {has} the newest records")
+        if absent - in_sync:
+            steps.append(f"start {_brokers(sorted(absent - in_sync))}, which may have records that the others lack")
+        if failed:
+            steps.append(f"see in the log of {_brokers(sorted(failed))} why its replicas cannot be used")
+        return "; ".join(steps) or "wait until the controller has heard from the replicas; its log names them"
 
     def broker_rows(self) -> list[tuple[object, ...]]:
         """One row for each broker, as in :data:`BROKER_COLUMNS`."""

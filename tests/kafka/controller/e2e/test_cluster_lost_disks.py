@@ -6,6 +6,7 @@ import asyncio
 import shutil
 from typing import TYPE_CHECKING
 
+from corral.kafka.metadata.znodes import Generation, Registration
 from corral.kafka.protocol.messages.topics import ElectLeadersRequest
 from corral.kafka.records.batch import Record, build_batch
 from tests.support.kafka.broker_cluster import broker_cluster
@@ -18,7 +19,14 @@ if TYPE_CHECKING:
     import pytest
 
 
-def test_an_empty_disk_does_not_delete_the_other_replicas(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_empty_broker_waits_while_a_controller_would_let_it_lead(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # The brokers register as Apache's do.
+    encode = Registration.encode
+    monkeypatch.setattr(Registration, "encode", lambda self, now: encode(self._replace(generation=Generation()), now))
+    monkeypatch.setattr("corral.kafka.server.broker.report_logs", lambda *_: [])
+
     async def test() -> None:
         async with broker_cluster(tmp_path, brokers=2) as cluster:
             await cluster.create("t", replicas=2)
@@ -35,9 +43,9 @@ def test_an_empty_disk_does_not_delete_the_other_replicas(tmp_path: Path, caplog
 
             await cluster.kill(leader, session_ends=True)
             shutil.rmtree(tmp_path / f"logs-{leader}")
+            await cluster.start(other)
             starting = asyncio.create_task(cluster.start(leader))
             await until(lambda: "has all of t-0." in caplog.text)
-            await cluster.start(other)
             await until(lambda: cluster.controller is not None)
             request = ElectLeadersRequest(election_type=1, topic_partitions=None, timeout_ms=10_000)
             answer = await cluster.ask_controller(request, 1)

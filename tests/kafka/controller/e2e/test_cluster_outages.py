@@ -1,0 +1,220 @@
+"""All brokers end, and some come back with less than they had."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from contextlib import asynccontextmanager
+
+import pytest
+
+from corral.kafka.metadata.znodes import CONTROLLER_EPOCH, PartitionState, state_path
+from corral.kafka.protocol.messages.topics import ElectLeadersRequest
+from corral.kafka.records.batch import Record, build_batch
+from corral.system.disk.filesystem import FileSystem
+from tests.support.kafka.broker_cluster import broker_cluster
+from tests.support.kafka.running_broker import run
+from tests.support.waiting import until
+
+BATCH = build_batch([Record(0, 0, None, b"a")])
+
+
+@pytest.fixture(autouse=True)
+def reboot(monkeypatch):
+    def boot(name="second"):
+        monkeypatch.setattr(FileSystem, "page_cache_id", lambda *_: name)
+
+    boot("first")
+    return boot
+
+
+@asynccontextmanager
+async def with_two_records(directory, min_isr=2, **settings):
+    # A checkpoint of the high watermark would give a shortened log away.
+    settings |= {"min_insync_replicas": min_isr, "replica_high_watermark_checkpoint_interval_ms": 10**8}
+    async with broker_cluster(directory, auto_leader_rebalance_enable="false", **settings) as cluster:
+        await cluster.create("t")
+        await until(lambda: cluster.is_whole("t"))
+        await write(cluster, 0)
+        await write(cluster, 1)
+        yield cluster
+
+
+def leader(cluster):
+    replicas = [broker.replicas.find("t", 0) for broker in cluster.brokers.values()]
+    return next((replica for replica in replicas if replica and replica.is_leader), None)
+
+
+async def write(cluster, offset):
+    """Have a record acknowledged, which must get this offset."""
+    await until(lambda: leader(cluster))
+    replica = leader(cluster)
+    assert replica.log.end_offset == offset
+    replica.append(bytearray(BATCH), 0)
+    await until(lambda: replica.high_watermark == offset + 1)
+
+
+async def kill_all(cluster):
+    """The registrations stay, and no controller sees any of it."""
+    for broker in cluster.brokers.values():
+        await broker.controller.stop()
+    for broker_id in list(cluster.brokers):
+        await cluster.kill(broker_id)
+
+
+async def start(cluster, *broker_ids):
+    for broker_id in broker_ids:
+        old = cluster.sessions.get(broker_id)
+        await cluster.start(broker_id)
+        if old is not None:
+            await old.close()
+
+
+async def waits_for(cluster, *broker_ids):
+    await until(lambda: cluster.controller and cluster.controller.controller.cluster.waiting().keys() == {broker_ids})
+    assert leader(cluster) is None
+
+
+def lose_last_record(directory):
+    (segment,) = directory.glob("t-0/*.log")
+    os.truncate(segment, segment.stat().st_size - len(BATCH))
+
+
+def lose_log(directory):
+    shutil.rmtree(directory / "t-0")
+
+
+@pytest.mark.parametrize("min_isr", [1, 2])
+def test_after_all_are_killed_two_of_three_suffice(tmp_path, min_isr):
+    async def test():
+        async with with_two_records(tmp_path, min_isr) as cluster:
+            await kill_all(cluster)
+            lose_last_record(tmp_path / "logs-2")
+            await start(cluster, 2)
+            await waits_for(cluster, 1, 3)
+            await start(cluster, 3)
+            await write(cluster, 2)
+
+    run(test())
+
+
+@pytest.mark.parametrize("lose", [shutil.rmtree, lose_log])
+def test_a_replica_without_its_log_leaves_the_isr_and_is_no_witness(tmp_path, lose):
+    async def test():
+        async with with_two_records(tmp_path) as cluster:
+            await kill_all(cluster)
+            lose(tmp_path / "logs-1")
+            await start(cluster, 1)
+            await waits_for(cluster, 2, 3)
+            await until(lambda: cluster.brokers[1].metadata.partition("t", 0).last_known_elr == [1])
+            assert 1 not in cluster.brokers[1].metadata.partition("t", 0).isr
+            # A clean stop does not make up for the loss.
+            await cluster.stop(1)
+            await start(cluster, 1, 2)
+            await waits_for(cluster, 3)
+            await start(cluster, 3)
+            await write(cluster, 2)
+
+    run(test())
+
+
+def test_an_eligible_replica_leads_instead_of_the_last_one_in_sync(tmp_path):
+    async def test():
+        async with with_two_records(tmp_path) as cluster:
+            await cluster.stop(3)
+            await write(cluster, 2)
+            await cluster.stop(2)
+            await until(lambda: cluster.brokers[1].metadata.partition("t", 0).elr == [2])
+            await kill_all(cluster)
+            lose_last_record(tmp_path / "logs-1")
+            await start(cluster, 1)
+            await waits_for(cluster, 2, 3)
+            await start(cluster, 2)
+            await write(cluster, 3)
+
+    run(test())
+
+
+def test_an_old_copy_does_not_lead_by_its_clean_stop(tmp_path):
+    async def test():
+        async with with_two_records(tmp_path, min_isr=1) as cluster:
+            await cluster.stop(1)
+            shutil.copytree(tmp_path / "logs-1", tmp_path / "copy")
+            await start(cluster, 1)
+            await until(lambda: cluster.is_whole("t"))
+            await write(cluster, 2)
+            for broker_id in (3, 2):
+                await cluster.stop(broker_id)
+                await until(lambda: leader(cluster) and not leader(cluster).followers.elr)
+            await cluster.stop(1)
+            shutil.rmtree(tmp_path / "logs-1")
+            (tmp_path / "copy").rename(tmp_path / "logs-1")
+            await start(cluster, 1)
+            await waits_for(cluster, 2, 3)
+            await start(cluster, 2, 3)
+            await write(cluster, 3)
+
+    run(test())
+
+
+@pytest.mark.parametrize("way_out", ["the third returns", "the loss is accepted"])
+def test_after_a_power_failure_two_of_three_wait(tmp_path, reboot, caplog, way_out):
+    async def test():
+        async with with_two_records(tmp_path) as cluster:
+            await kill_all(cluster)
+            reboot()
+            for broker_id in (1, 1, 2):
+                lose_last_record(tmp_path / f"logs-{broker_id}")
+            # It comes too late for these records.
+            cluster.settings["log_flush_interval_messages"] = 1
+            await start(cluster, 1, 2)
+            await waits_for(cluster, 3)
+            if way_out == "the third returns":
+                await start(cluster, 3)
+                await write(cluster, 2)
+                assert "t-0: no replica was known to be complete" in caplog.text
+            else:
+                await until(lambda: "Waiting for broker 3. If" in caplog.text)
+                request = ElectLeadersRequest(election_type=1, topic_partitions=None, timeout_ms=60_000)
+                await cluster.ask_controller(request, 1)
+                await write(cluster, 1)
+
+    run(test())
+
+
+def test_after_a_power_failure_two_that_flush_suffice(tmp_path, reboot):
+    async def test():
+        async with with_two_records(tmp_path, log_flush_interval_messages=1) as cluster:
+            await kill_all(cluster)
+            reboot()
+            await start(cluster, 1, 2)
+            await write(cluster, 2)
+
+    run(test())
+
+
+def test_a_lower_minimum_empties_the_elr_before_it_acts(tmp_path):
+    async def test():
+        async with with_two_records(tmp_path) as cluster:
+            await cluster.stop(3)
+            await cluster.stop(2)
+            await until(lambda: leader(cluster) and 2 in leader(cluster).followers.elr)
+            cluster.brokers[1].member.topic_configs.replace("topics/t", {"min.insync.replicas": "1"})
+            await write(cluster, 2)
+            assert PartitionState.decode("", (await cluster.zookeeper.get(state_path("t", 0))).data).elr == ()
+
+    run(test())
+
+
+def test_the_elr_does_not_outlast_a_controller_that_ignores_it(tmp_path):
+    async def test():
+        async with with_two_records(tmp_path) as cluster:
+            await cluster.stop(3)
+            await cluster.stop(2)
+            await kill_all(cluster)
+            await cluster.sessions.pop(1).close()
+            await cluster.zookeeper.set(CONTROLLER_EPOCH, b"100")
+            await start(cluster, 2)
+            await waits_for(cluster, 1, 3)
+
+    run(test())

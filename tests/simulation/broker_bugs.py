@@ -234,7 +234,7 @@ def partitions_given_that_others_still_have(patch: Patch) -> None:
 
 
 STOPS = ("kill", "partition", "pause")
-LOGS = (Invariant.COMPLETE_LEADER, Invariant.EQUAL_REPLICAS, Invariant.HIGH_WATERMARK)
+LOGS = (Invariant.SURVIVAL, Invariant.COMPLETE_LEADER, Invariant.EQUAL_REPLICAS, Invariant.HIGH_WATERMARK)
 MEMBERS = (Invariant.ONE_OWNER, Invariant.PROGRAM)
 OPEN = (Invariant.ATOMIC, Invariant.LIVENESS)
 LOSS = (Invariant.ACKNOWLEDGED, Invariant.READ_STAYS, Invariant.COMMITTED_OFFSET, *LOGS)

@@ -27,6 +27,14 @@ def check_logs(testimony: Testimony, broke: Broke, may_be_lost: Callable[[Sent],
     _check_processing(testimony, broke)
 
 
+def check_survivors(testimony: Testimony, broke: Broke, may_be_lost: Callable[[Sent], bool]) -> None:
+    """Check what still holds after records were destroyed. Transactions may be torn then."""
+    testimony.read = {at: value for at, value in testimony.read.items() if testimony.sent[value].offset is not None}
+    testimony.read = {at: value for at, value in testimony.read.items() if not may_be_lost(testimony.sent[value])}
+    for partition, log in enumerate(testimony.everything):
+        _check_log(testimony, partition, log, broke, may_be_lost)
+
+
 def _check_log(
     testimony: Testimony, partition: int, log: Log, broke: Broke, may_be_lost: Callable[[Sent], bool]
 ) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.errors import UnavailableError
 from corral.kafka.protocol.messages.topics import (
@@ -29,6 +29,8 @@ if TYPE_CHECKING:
     from corral.simulation.world.network import Host
     from corral.simulation.world.trace import Trace
     from corral.system.net.address import Address
+
+_RETRY_MAX_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +72,8 @@ class KafkaClient(ABC):
         self._trace = trace
         self._pause_s = pause_s
         self._patience_s = patience_s
+        self._retry_s = RETRY_S
+        self._is_dismissed = False
 
     @property
     def is_over(self) -> bool:
@@ -93,7 +97,7 @@ class KafkaClient(ABC):
 
     def start(self) -> None:
         """Run the program, unless it runs."""
-        if not self.is_over:
+        if not self.is_over or self._is_dismissed:
             return
         self.life += 1
         self._trace.tell(self.host.name, "starts")
@@ -110,6 +114,11 @@ class KafkaClient(ABC):
             self._trace.tell(self.host.name, "is killed")
             self._end(self.host.loop)
 
+    def dismiss(self) -> None:
+        """Kill the program for good."""
+        self._is_dismissed = True
+        self.kill()
+
     def _end(self, loop: Loop) -> None:
         self.host.process_dies(silently=False)
         loop.kill()
@@ -124,11 +133,12 @@ class KafkaClient(ABC):
         while not is_done:
             try:
                 await self._find_topic()
+                self._retry_s = RETRY_S
                 await self.work()
                 is_done = True
             except UnavailableError:
                 self._trace.tell(self.host.name, "has lost a connection")
-                await asyncio.sleep(RETRY_S)
+                await self._back_off()
             finally:
                 self.routes.close()
         self._trace.tell(self.host.name, "is done")
@@ -144,6 +154,10 @@ class KafkaClient(ABC):
     async def rest(self) -> None:
         """Wait for some time between two pieces of work."""
         await asyncio.sleep(self.chance.expovariate(1 / self._pause_s))
+
+    async def _back_off(self) -> None:
+        await asyncio.sleep(self._retry_s)
+        self._retry_s = min(1.3 * self._retry_s, _RETRY_MAX_S)
 
     async def _find_topic(self) -> None:
         """Create the topic if it is not there, and wait for the leaders of its partitions."""
@@ -166,4 +180,4 @@ class KafkaClient(ABC):
                 )
                 controller = await self.routes.to_controller()
                 await controller.ask(CreateTopicsRequest(topics=[topic], timeout_ms=2000), CreateTopicsResponse)
-            await asyncio.sleep(RETRY_S)
+            await self._back_off()

@@ -6,16 +6,22 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 from corral import client
+from corral.kafka.controller.member import IdentityError
+from corral.kafka.log.dirs.directory import QUORUM_DATA
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.server.broker import Broker
 from corral.node.member import Member
 from corral.node.node import Node
+from corral.simulation.kafka.damage import draw_damage
 from corral.simulation.world.computer import Computer
+from corral.simulation.zookeeper.damage import draw_damage as draw_voter_damage
 from corral.simulation.zookeeper.member import server_line
+from corral.system.errors import StorageError
 from corral.zookeeper.quorum.ensemble import parse_ensemble
 from corral.zookeeper.quorum.peer import Peer
 from corral.zookeeper.server.config import from_properties
 from corral.zookeeper.server.server import Server
+from corral.zookeeper.storage.files import VERSION_DIRECTORY
 
 if TYPE_CHECKING:
     import random
@@ -23,8 +29,10 @@ if TYPE_CHECKING:
     from pathlib import Path
     from typing import Any
 
+    from corral.kafka.replication.partition import Partition
     from corral.kafka.server.config.model import BrokerConfig
     from corral.simulation.kafka.invariants import Broke
+    from corral.simulation.world.disk import Damage
     from corral.simulation.world.network import Host
     from corral.simulation.world.trace import Trace
     from corral.system.host import Machine
@@ -55,6 +63,10 @@ class CoordinationComputer(Computer["Server | Peer"]):
         super().__init__(host, directory, chance, trace, broke, stepped, ended, data_directory=directory / "data")
         self._sid = sid
         self._servers = servers
+        self.voter_directory = self.data_directory / VERSION_DIRECTORY
+
+    def draw_damage(self, volume: Path, chance: random.Random) -> Damage | None:
+        return _voter_damage(self, self.voter_directory, chance)
 
     def make_program(self, machine: Machine) -> Server | Peer:
         config = from_properties(
@@ -121,6 +133,8 @@ class BrokerProgram:
         except (client.ConnectionLoss, client.SessionExpired):
             self.stopped.set()
             return
+        except IdentityError as error:
+            raise StorageError(str(error), self._config.storage.directories[0]) from error
         self._watch = asyncio.create_task(self._end_with(broker))
 
     async def _end_with(self, broker: Broker) -> None:
@@ -153,6 +167,30 @@ class BrokerComputer(Computer[BrokerProgram]):
             host, directory, chance, trace, broke, stepped, ended, data_directory=config.storage.directories[0]
         )
         self._config = config
+        self.volumes = tuple(config.storage.directories)
+        self.last_clean_life = -1
+        """The last life that has ended with the mark of a clean stop in all directories."""
+        self.voter_directory: Path | None = None
+        """Where a node that is a controller has its transaction logs."""
+        if config.node is not None and config.node.is_controller:
+            self.volumes = tuple(dict.fromkeys((*self.volumes, config.node.metadata_directory)))
+            self.voter_directory = config.node.metadata_directory / QUORUM_DATA / VERSION_DIRECTORY
+
+    def draw_damage(self, volume: Path, chance: random.Random) -> Damage | None:
+        damage, voter = draw_damage(volume, chance), self.voter_directory
+        if voter is not None and voter.is_relative_to(volume) and (damage is None or chance.random() < 0.2):
+            return _voter_damage(self, voter, chance)
+        return damage
+
+    def replica(self, topic: str, index: int) -> Partition | None:
+        """That of the running broker."""
+        replicas = () if self.broker is None else self.broker.replicas
+        return next((each for each in replicas if each.index == index and each.topic == topic), None)
+
+    @property
+    def has_offline_directory(self) -> bool:
+        """Whether the broker runs without a log directory that has failed. Only a restart brings that back."""
+        return self.broker is not None and any(each.failure for each in self.broker.logs.directories)
 
     @property
     def broker(self) -> Broker | None:
@@ -208,6 +246,8 @@ class BrokerComputer(Computer[BrokerProgram]):
         return BrokerProgram(self._config, machine)
 
     def release_locks(self, program: BrokerProgram) -> None:
+        if all((each / ".kafka_cleanshutdown").exists() for each in self._config.storage.directories):
+            self.last_clean_life = self.life
         if program.broker is not None:
             for directory in program.broker.logs.directories:
                 directory.close()
@@ -220,7 +260,7 @@ class NodeProgram(BrokerProgram):
         super().__init__(config, machine)
         self.node = _ObservedNode(config, machine, self)
         self.stopped = self.node.stopped
-        self._is_started = False
+        self._is_started = self._is_interrupted = False
 
     @property
     def failed(self) -> Exception | None:
@@ -234,9 +274,16 @@ class NodeProgram(BrokerProgram):
             self._is_started = True
         except (client.ConnectionLoss, client.SessionExpired):
             self.stopped.set()
+        except IdentityError as error:
+            raise StorageError(str(error), self._config.storage.directories[0]) from error
+        except StorageError:
+            # The node takes the end of its start for a failure. A real process is gone by then.
+            if not self._is_interrupted:
+                raise
 
     async def stop(self) -> None:
         """See the base class."""
+        self._is_interrupted = not self._is_started
         if self._is_started:
             await self.node.stop()
         self.stopped.set()
@@ -267,6 +314,13 @@ class NodeComputer(BrokerComputer):
         super().release_locks(program)
         if (database := _database_of(program)) is not None:
             database.unlock()
+
+
+def _voter_damage(computer: Computer[Any], directory: Path, chance: random.Random) -> Damage | None:
+    # The choice reads the logs, which fails if they are damaged already.
+    if computer.is_spoiled or not directory.exists():
+        return None
+    return draw_voter_damage(directory, computer.disk.is_durable, chance)
 
 
 def _database_of(program: BrokerProgram | None) -> Database | None:

@@ -1,12 +1,13 @@
 """Who leads, as the coordination service has it.
 
-Only the last controller may change that. Only a member of the ISR may lead, unless the topic allows more.
+Only the last controller may change that. Whether a new leader is complete is judged by its log, not here.
 """
 
 from __future__ import annotations
 
+import json
 from collections import defaultdict
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from corral.kafka.metadata.znodes import CONTROLLER_EPOCH, NO_LEADER, PartitionState, state_path
 from corral.simulation.kafka.invariants import Invariant
@@ -16,6 +17,8 @@ from corral.zookeeper.tree.znode import STAT_SIZE
 if TYPE_CHECKING:
     from corral.simulation.kafka.computers import CoordinationComputer, NodeComputer
     from corral.simulation.kafka.invariants import Broke
+    from corral.simulation.world.computer import Computer
+    from corral.zookeeper.tree.datatree import DataTree
 
 _PATHS: Final = tuple(state_path(TOPIC, partition).encode() for partition in range(PARTITIONS))
 _CONTROLLER_EPOCH: Final = CONTROLLER_EPOCH.encode()
@@ -28,10 +31,13 @@ class Elections:
 
     def __init__(self, broke: Broke, *, allows_unclean: bool) -> None:
         self.unclean: defaultdict[int, set[int]] = defaultdict(set)
-        """By partition: the epochs of leaders that were not in sync."""
+        """By partition: the epochs of leaders that were not in sync, if the topic allows them."""
         self._broke = broke
         self._allows_unclean = allows_unclean
         self._states: list[PartitionState | None] = [None] * PARTITIONS
+        self._zxids: dict[Computer[Any], int] = {}
+        """By voter: the last transaction that it has applied."""
+        self._newest: DataTree | None = None
         self._controller_epoch = 0
         self._controller_change = b""
         self._changes = [b""] * PARTITIONS
@@ -43,7 +49,13 @@ class Elections:
         if database is None or not hasattr(database, "tree"):
             # It is not open yet.
             return
-        nodes = database.tree.nodes
+        tree = database.tree
+        if self._zxids.get(computer) == tree.last_zxid:
+            return
+        self._zxids[computer] = tree.last_zxid
+        if self._newest is None or tree.last_zxid > self._newest.last_zxid:
+            self._newest = tree
+        nodes = tree.nodes
         controller = nodes.get(_CONTROLLER_EPOCH)
         if controller is not None and (change := controller.body[_MZXID]) > self._controller_change:
             self._controller_change = change
@@ -65,12 +77,21 @@ class Elections:
     def _note(self, partition: int, state: PartitionState) -> None:
         before = self._states[partition]
         self._states[partition] = state
-        if before is None or state.leader in (NO_LEADER, *before.isr, *before.elr):
-            return
-        self.unclean[partition].add(state.leader_epoch)
-        if not self._allows_unclean:
-            self._broke(
-                Invariant.COMPLETE_LEADER,
-                f"broker {state.leader} is elected for partition {partition} in epoch {state.leader_epoch}, but only"
-                f" {before.isr} are in sync",
-            )
+        if self._allows_unclean and before is not None and state.leader not in (NO_LEADER, *before.isr):
+            self.unclean[partition].add(state.leader_epoch)
+
+    def has_served(self, voter: Computer[Any]) -> bool:
+        """Whether a voter has applied a transaction. Before that, it cannot be told from one that has lost its disk."""
+        return self._zxids.get(voter, 0) > 0
+
+    def stored_isr(self, topic: str, index: int) -> set[int]:
+        """The ISR of a partition in the newest metadata."""
+        return set(self._read(f"/brokers/topics/{topic}/partitions/{index}/state").get("isr", ()))
+
+    def stored_replicas(self, topic: str, index: int) -> set[int]:
+        """The replicas of a partition in the newest metadata."""
+        return set(self._read(f"/brokers/topics/{topic}").get("partitions", {}).get(str(index), ()))
+
+    def _read(self, path: str) -> dict[str, Any]:
+        node = None if self._newest is None else self._newest.nodes.get(path.encode())
+        return dict(json.loads(node.data)) if node is not None and node.data else {}

@@ -2,20 +2,29 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.kafka.protocol.partitions import TopicPartition
-from corral.simulation.kafka.computers import BrokerComputer
+from corral.simulation.kafka.computers import BrokerComputer, CoordinationComputer
 from corral.simulation.world.computer import Computer
+from corral.simulation.world.disk import Fate
 from corral.simulation.world.faults import Nemesis
+from corral.simulation.world.outages import LOSSES, Outage
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
+    from corral.simulation.kafka.availability import Availability
+
 
 POWER_OF_ONE: Final = "lose power of one"
-"""Happens only if it is asked for. It suits brokers that do not flush: all replicas must be in sync at that moment, or
-the only ones that had a record might lose it."""
+"""Happens only if it is asked for, and only while all replicas are in sync."""
+
+OUTAGE: Final = "outage"
+DECLINE: Final = "decline"
+"""Brokers stop cleanly in turn. Then comes an outage, in which the last one has a loss and returns first."""
 
 DEAF_TO_A_CLIENT: Final = "deaf to a client"
 """Happens only if it is asked for. What the client has sent arrives after it has given up."""
@@ -29,14 +38,19 @@ _SOON_S: Final = 1.0
 _KILL_SUCCESSOR_WITHIN_S: Final = (0.001, 0.003, 0.05)
 """A follower has the first records after a millisecond or two."""
 _FAR_S: Final = 0.15
+_FREE_BYTES: Final = (0, 100, 2000)
+_POLL_S: Final = 0.05
 
 
 class BrokerNemesis(Nemesis[Computer[Any]]):
     """Draws the faults."""
 
-    def __init__(self, *, keeps_power: bool, **parts: Any) -> None:
+    def __init__(self, *, keeps_power: bool, availability: Availability, **parts: Any) -> None:
         """``keeps_power``: no power fails."""
         self._keeps_power = keeps_power
+        self._availability = availability
+        self._brokers = [each for each in parts["computers"] if isinstance(each, BrokerComputer)]
+        self._is_declining = False
         self._only = parts["only"]
         super().__init__(**parts)
 
@@ -60,6 +74,13 @@ class BrokerNemesis(Nemesis[Computer[Any]]):
             "kill client": (self._kill_client, 2),
             "restart": (self._restart, 2),
         }
+        if self._outages is not None:
+            kinds |= {
+                OUTAGE: (self._outage, 1),
+                DECLINE: (self._decline, 1),
+                "outage of one": (self._outage_of_one, 3),
+                "no space": (self._limit_space, 2),
+            }
         if POWER_OF_ONE in self._only:
             kinds[POWER_OF_ONE] = (self._lose_power_of_one, 4)
         if DEAF_TO_A_CLIENT in self._only:
@@ -77,6 +98,99 @@ class BrokerNemesis(Nemesis[Computer[Any]]):
         super().stop()
         for client in self._clients:
             client.start()
+
+    def start(self) -> None:
+        """See the base class."""
+        super().start()
+        self._operate()
+
+    def _operate(self) -> None:
+        """Do what the programs ask of an operator, without looking whether it is safe."""
+        for each in self._computers:
+            assert isinstance(each, BrokerComputer | CoordinationComputer)
+            if each.refuses and not each.is_up and each.voter_directory is not None:
+                each.suffer(Fate.EMPTY, next(filter(each.voter_directory.is_relative_to, each.volumes)))
+            if isinstance(each, BrokerComputer) and each.has_offline_directory and self._chance.random() < 0.5:
+                each.stop()
+            if self._is_over:
+                each.start()
+        self._timeline.after(_SOON_S, self._operate)
+
+    # Outages
+
+    @property
+    def is_in_outage(self) -> bool:
+        """See the base class."""
+        return self._is_declining or super().is_in_outage
+
+    def strike(self, kind: str) -> None:
+        """Make a fault now, whether or not its kind was drawn."""
+        if not self._is_over and self.kinds()[kind][0]() is not False:
+            self._trace.counts[f"fault: {kind}"] += 1
+
+    def begin_outage(self, outage: Outage) -> bool:
+        """See the base class."""
+        if not self.is_in_outage:
+            self._availability.before_outage()
+        return super().begin_outage(outage)
+
+    def _outage(self) -> bool:
+        return self.begin_outage(self._draw_outage())
+
+    def _outage_of_one(self) -> bool:
+        assert self._outages is not None
+        return self.begin_outage(self._outages.draw_for(self._chance.choice(self._brokers)))
+
+    def _draw_outage(self) -> Outage:
+        """Draw again, once, if most voters have a loss: after that little can be demanded."""
+        assert self._outages is not None
+        outage = self._outages.draw()
+        fates = [each.fate for each in outage.returns if getattr(each.computer, "voter_directory", None)]
+        return self._outages.draw() if 2 * sum(each in LOSSES for each in fates) > len(fates) else outage
+
+    def _decline(self) -> bool:
+        if self.is_in_outage:
+            return False
+        last, *others = self._chance.sample(self._brokers, len(self._brokers))
+        outage = self._draw_outage()
+        fate = self._chance.choice((*LOSSES, Fate.UNSYNCED_LOST))
+        returns = tuple(
+            replace(each, fate=fate, after_s=0.0, is_late=False)
+            if each.computer is last
+            else replace(each, fate=Fate.WHOLE)
+            for each in outage.returns
+        )
+        self.stop_in_turn(others, replace(outage, returns=returns))
+        return True
+
+    def stop_in_turn(self, brokers: Sequence[BrokerComputer], then: Outage) -> None:
+        """Stop brokers cleanly, one after another, and keep them down. The outage must include them."""
+        self._is_declining = bool(brokers)
+        if not brokers:
+            self.begin_outage(then)
+            return
+        broker = brokers[0]
+        self._availability.before_stop(broker)
+        broker.is_away = True
+        broker.stop()
+        gives_up_at = self._timeline.now + _PATIENCE_S
+
+        def wait() -> None:
+            if broker.is_up and self._timeline.now < gives_up_at:
+                self._timeline.after(_POLL_S, wait)
+            else:
+                self._timeline.after(self._chance.uniform(0, 0.5), partial(self.stop_in_turn, brokers[1:], then))
+
+        wait()
+
+    def _limit_space(self) -> None:
+        broker = self._chance.choice(self._brokers)
+        volume, free_bytes = self._chance.choice(broker.volumes), self._chance.choice(_FREE_BYTES)
+        self._tell(f"{volume} has {free_bytes} bytes left")
+        broker.disk.limit(volume, free_bytes)
+        self._later(broker.disk.lift_limits)
+
+    # Faults at chosen moments
 
     def _kill_in_a_change(self) -> None:
         """Kill the next leader that asks for other in-sync replicas, before or soon after it gets them."""

@@ -40,11 +40,22 @@ class Invariant(StrEnum):
         "In each leader epoch a partition has one leader, and no replica goes back to an older one.",
     )
     ONE_CONTROLLER = "OneController", "A controller that was replaced changes no partition."
-    COMPLETE_LEADER = "CompleteLeader", "Every new leader has all records that were replicated."
+    COMPLETE_LEADER = (
+        "CompleteLeader",
+        "Every new leader has all replicated records up to which some replica is intact.",
+    )
     EQUAL_REPLICAS = "EqualReplicas", "Below the high watermark all replicas of a partition have the same records."
     HIGH_WATERMARK = "HighWatermark", "The high watermark of a replica never goes back."
+    SURVIVAL = (
+        "Survival",
+        "Some disk has each replicated record, unless mishaps of the disks have destroyed all copies.",
+    )
+    SET_ASIDE = "SetAside", "Where the right history cannot be known, replicated records are kept and reported."
     PROGRAM = "Program", "No program fails by itself, or ends without a fault of its disk."
-    LIVENESS = "Liveness", "After all repairs every client can write and read."
+    LIVENESS = (
+        "Liveness",
+        "Partitions are served once a provably complete replica or all are back. In the end every client succeeds.",
+    )
 
 
 class Broke(Protocol):

@@ -6,18 +6,16 @@ the same there.
 
 from __future__ import annotations
 
-import os
-from bisect import bisect_right
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS
-from corral.kafka.records.batch import HEADER_BYTES, BatchHeader
+from corral.simulation.kafka.history import History, Term
 from corral.simulation.kafka.invariants import Invariant
+from corral.simulation.kafka.stored import Batch, Cursor
 from corral.simulation.kafka.testimony import TOPIC
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
+    from collections.abc import Callable, Iterable
 
     from corral.kafka.replication.partition import Partition
     from corral.simulation.kafka.computers import BrokerComputer
@@ -28,53 +26,21 @@ if TYPE_CHECKING:
 Key = tuple[bytes, int]
 """The id of a topic, and the number of a partition."""
 
-_READ_BYTES: Final = 16 << 10
 _STEPS_BETWEEN_LOOKS: Final = 4
-
-
-class Batch(NamedTuple):
-    """What makes two batches the same. The checksum covers the records, and who has produced them."""
-
-    next_offset: int
-    leader_epoch: int
-    checksum: int
-
-
-class Term(NamedTuple):
-    """A leader in its epoch."""
-
-    host: str
-    epochs: list[tuple[int, int]]
-    """Those of its log when it began, with their first offsets. Its own is the last."""
-
-
-class _Replicated:
-    """What all replicas of a partition must have."""
-
-    __slots__ = ("batches", "end_offset", "leaders", "losses")
-
-    def __init__(self) -> None:
-        self.batches: dict[int, Batch] = {}
-        """By their first offsets."""
-        self.end_offset = 0
-        self.leaders: dict[int, Term] = {}
-        """By epoch."""
-        self.losses: dict[int, int] = {}
-        """By epochs whose leaders were not in sync: from which offset on they lacked what was replicated."""
 
 
 class _Seen:
     """How far the log of one replica was compared."""
 
-    __slots__ = ("high_watermark", "leader_epoch", "losses", "place")
+    __slots__ = ("cursor", "high_watermark", "leader_epoch", "losses", "partition_epoch")
 
     def __init__(self) -> None:
         self.high_watermark = 0
         self.leader_epoch = -1
         self.losses = 0
         """How many losses the replica has already followed."""
-        self.place: tuple[str, int, int] = ("", 0, 0)
-        """A segment, a position in it, and the offset of the batch there."""
+        self.partition_epoch = -1
+        self.cursor = Cursor()
 
 
 class ReplicaLedger:
@@ -85,25 +51,40 @@ class ReplicaLedger:
         self._broke = broke
         self._compacts = compacts
         self._elections = elections
-        self._replicated: dict[Key, _Replicated] = {}
+        self._replicated: dict[Key, History] = {}
         self._seen: dict[Partition, _Seen] = {}
         self._steps = 0
-        self._names: dict[bytes, str] = {}
-        """The topics, by their ids."""
+        self._is_closed = False
+        self.on_undecidable: Callable[[History, list[Batch]], None] = lambda *_: None
+        """Gets the batches that a new leader lacks, if no controller could have known that."""
+
+    @property
+    def histories(self) -> Iterable[History]:
+        """Of all partitions that have had a leader."""
+        return self._replicated.values()
+
+    def close(self) -> None:
+        """Forget all histories and compare nothing more, because epochs may be given out again."""
+        self._is_closed = True
+        self._replicated = {}
 
     def look(self, computer: BrokerComputer) -> None:
         """Compare what is new on a broker."""
         self._steps += 1
-        if self._steps % _STEPS_BETWEEN_LOOKS:
-            return
+        if not self._steps % _STEPS_BETWEEN_LOOKS:
+            self.look_now(computer)
+
+    def look_now(self, computer: BrokerComputer) -> None:
+        """Like :meth:`look`, which skips most steps."""
         program = computer.program
-        if program is None or program.broker is None:
+        if program is None or program.broker is None or self._is_closed:
             return
         seen_replicas = self._seen
         for partition in program.broker.replicas:
             seen = seen_replicas.get(partition)
             if seen is None:
                 seen = seen_replicas[partition] = _Seen()
+                self._check_for_hole(computer.host.name, partition)
             if partition.leader_epoch != seen.leader_epoch:
                 if partition.leader_epoch < seen.leader_epoch:
                     self._broke(
@@ -115,23 +96,36 @@ class ReplicaLedger:
                 seen.leader_epoch = partition.leader_epoch
                 if partition.is_leader:
                     self._begin_epoch(computer.host.name, partition)
+            if partition.partition_epoch != seen.partition_epoch:
+                seen.partition_epoch = partition.partition_epoch
+                if partition.is_leader and partition.leader_epoch >= max(self._of(partition).leaders, default=0):
+                    self._of(partition).replicas = partition.replicas
             if partition.log.high_watermark != seen.high_watermark:
                 self._compare(computer.host.name, partition, seen)
 
-    def _of(self, partition: Partition) -> _Replicated:
-        self._names[partition.topic_id] = partition.topic
-        return self._replicated.setdefault((partition.topic_id, partition.index), _Replicated())
+    def _of(self, partition: Partition) -> History:
+        key = partition.topic_id, partition.index
+        if key not in self._replicated:
+            is_compacted = self._compacts if partition.topic in INTERNAL_TOPICS else partition.log.config.is_compacted
+            self._replicated[key] = History(partition.topic, partition.index, is_compacted, partition.replicas)
+        return self._replicated[key]
+
+    def _check_for_hole(self, host: str, partition: Partition) -> None:
+        replicated = self._replicated.get((partition.topic_id, partition.index))
+        hole = None if replicated is None else replicated.holes.pop(host, None)
+        if hole is not None and partition.log.end_offset > hole:
+            self._broke(Invariant.EQUAL_REPLICAS, f"{host} has not noticed that {replicated} lacks offset {hole}")
 
     def may_be_lost(self, sent: Sent) -> bool:
         """Whether a record may be missing although it was acknowledged: another leader has begun without it.
 
-        If the producer waited for all replicas in sync, that leader was not one of them.
+        If the producer waited for all replicas in sync, that leader was not one of them, or all copies were destroyed.
         """
         assert sent.offset is not None
-        for (topic_id, index), replicated in self._replicated.items():
-            if index != sent.partition or self._names[topic_id] != TOPIC:
+        for replicated in self.histories:
+            if replicated.index != sent.partition or replicated.topic != TOPIC:
                 continue
-            if any(epoch > sent.leader_epoch and start <= sent.offset for epoch, start in replicated.losses.items()):
+            if any(epoch > sent.leader_epoch and start <= sent.offset for epoch, start in replicated.losses):
                 return True
             if not sent.waits_for_all:
                 later = [term for epoch, term in replicated.leaders.items() if epoch > sent.leader_epoch]
@@ -148,36 +142,23 @@ class ReplicaLedger:
         if epoch < max(replicated.leaders):
             # The message was late: the next leader has begun, and this one can replicate nothing any more.
             return
+        end = replicated.intact_end(partition.log.directory)
         if partition.topic == TOPIC and self._was_unclean(partition.index, epoch, replicated):
-            self._note_loss(partition, replicated)
-            return
-        if partition.log.end_offset < replicated.end_offset:
+            replicated.lose(epoch, end)
+        elif end < replicated.end_offset and len(replicated.shortened) >= 2:
+            # Two such replicas look like two that were only killed, and those must serve without the third.
+            self.on_undecidable(replicated, replicated.lose(epoch, end))
+        elif end < replicated.end_offset:
             self._broke(
                 Invariant.COMPLETE_LEADER,
-                f"{host} leads {partition!r} in epoch {epoch} with records up to offset"
-                f" {partition.log.end_offset}, but those before {replicated.end_offset} were replicated",
+                f"{host} leads {replicated} in epoch {epoch} with records up to offset {end}, but those before"
+                f" {replicated.end_offset} were replicated",
             )
-            return
-        last = max((each for each in replicated.batches if each < replicated.end_offset), default=None)
-        if last is not None and last >= partition.log.start_offset:
-            self._check_batches(host, partition, replicated, _Seen(), last, replicated.end_offset)
 
-    def _was_unclean(self, index: int, epoch: int, replicated: _Replicated) -> bool:
-        """Whether a leader was not in sync, in this epoch or in one before that nobody has seen."""
-        known = max(replicated.losses, default=-1)
+    def _was_unclean(self, index: int, epoch: int, replicated: History) -> bool:
+        """Whether a leader was not in sync, in this epoch or in one since the last leader that has begun."""
+        known = max((each for each in replicated.leaders if each < epoch), default=-1)
         return any(known < each <= epoch for each in self._elections.unclean[index])
-
-    def _note_loss(self, partition: Partition, replicated: _Replicated) -> None:
-        """From now on the log of this leader counts: forget what it does not have."""
-        own = dict(_read_batches(partition.log.directory, _Seen(), 0, partition.log.end_offset))
-        kept = 0
-        for offset, batch in replicated.batches.items():
-            if own.get(offset) != batch:
-                break
-            kept = batch.next_offset
-        replicated.losses[partition.leader_epoch] = kept
-        replicated.batches = {offset: batch for offset, batch in replicated.batches.items() if offset < kept}
-        replicated.end_offset = kept
 
     def _compare(self, host: str, partition: Partition, seen: _Seen) -> None:
         """The high watermark of a replica has changed."""
@@ -187,8 +168,7 @@ class ReplicaLedger:
             if not _has_followed(partition, replicated):
                 return
             seen.losses = len(replicated.losses)
-            seen.place = "", 0, 0
-            seen.high_watermark = min(seen.high_watermark, high_watermark, *replicated.losses.values())
+            seen.high_watermark = min(seen.high_watermark, high_watermark, *(at for _, at in replicated.losses))
         if high_watermark < seen.high_watermark:
             self._broke(
                 Invariant.HIGH_WATERMARK,
@@ -197,23 +177,17 @@ class ReplicaLedger:
             return
         start = max(seen.high_watermark, partition.log.start_offset)
         seen.high_watermark = high_watermark
-        self._check_batches(host, partition, replicated, seen, start, high_watermark)
-
-    def _check_batches(
-        self, host: str, partition: Partition, replicated: _Replicated, seen: _Seen, start: int, end: int
-    ) -> None:
-        if self._compacts and partition.topic in INTERNAL_TOPICS:
-            replicated.end_offset = max(replicated.end_offset, end)
-            return
-        for offset, batch in _read_batches(partition.log.directory, seen, start, end):
+        if host in replicated.shortened and high_watermark >= min(replicated.shortened[host], replicated.end_offset):
+            del replicated.shortened[host]
+        for batch in seen.cursor.read(partition.log.directory, start, high_watermark):
             # A leader may have ended in the same step in which it told others, so a follower may be the first.
-            if offset >= replicated.end_offset:
-                replicated.batches[offset] = batch
+            if batch.offset >= replicated.end_offset:
+                replicated.batches[batch.offset] = batch
                 replicated.end_offset = batch.next_offset
-            elif replicated.batches.get(offset) != batch:
+            elif not replicated.has(batch):
                 self._broke(
                     Invariant.EQUAL_REPLICAS,
-                    f"{host} has {batch} at offset {offset} of {partition!r}, others {replicated.batches.get(offset)}",
+                    f"{host} has {batch} in {replicated}, others {replicated.batches.get(batch.offset)}",
                 )
                 return
 
@@ -227,37 +201,7 @@ def _lacks(term: Term, sent: Sent, offset: int, leaders: dict[int, Term]) -> boo
     return epoch in leaders and leaders[epoch].host != f"broker-{sent.leader}"
 
 
-def _has_followed(partition: Partition, replicated: _Replicated) -> bool:
+def _has_followed(partition: Partition, replicated: History) -> bool:
     """Whether a replica has given up what leaders that were not in sync did not have."""
     newest = partition.log.leader_epochs.latest or 0
-    return all(newest >= epoch or partition.log.end_offset <= kept for epoch, kept in replicated.losses.items())
-
-
-def _read_batches(directory: Path, seen: _Seen, start: int, end: int) -> Iterator[tuple[int, Batch]]:
-    """The batches between two offsets. Files are read past the program, which must not notice."""
-    name, position, offset = seen.place
-    if not name or offset > start:
-        bases = sorted(int(path.stem) for path in directory.glob("*.log"))
-        name, position = f"{bases[max(bisect_right(bases, start) - 1, 0)]:020}.log", 0
-    while offset < end:
-        with (directory / name).open("rb", buffering=0) as file:
-            data = os.pread(file.fileno(), _READ_BYTES, position)
-        at = 0
-        while at + HEADER_BYTES <= len(data):
-            header = BatchHeader.at(data, at)
-            offset = header.last_offset + 1
-            if header.base_offset >= end:
-                break
-            at += header.size
-            if header.base_offset >= start:
-                yield header.base_offset, Batch(offset, header.leader_epoch, header.crc)
-            if offset >= end:
-                break
-        if not at:
-            following = sorted(path.name for path in directory.glob("*.log") if path.name > name)
-            if not following:
-                return
-            name, position = following[0], 0
-            continue
-        position += at
-    seen.place = name, position, offset
+    return all(newest >= epoch or partition.log.end_offset <= kept for epoch, kept in replicated.losses)

@@ -6,11 +6,12 @@ import tempfile
 from collections import Counter
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from corral.kafka.server.config.reading import read
 from corral.simulation.kafka.administrator import Administrator
-from corral.simulation.kafka.checkers import check_logs
+from corral.simulation.kafka.availability import Availability
+from corral.simulation.kafka.checkers import check_logs, check_survivors
 from corral.simulation.kafka.client import TopicPlan
 from corral.simulation.kafka.committed import check_committed_offsets
 from corral.simulation.kafka.computers import (
@@ -24,12 +25,15 @@ from corral.simulation.kafka.computers import (
 from corral.simulation.kafka.consumers import SESSION_TIMEOUT_S, Auditor, Member, Ownership
 from corral.simulation.kafka.elections import Elections
 from corral.simulation.kafka.faults import BrokerNemesis
+from corral.simulation.kafka.invariants import Invariant
 from corral.simulation.kafka.plain_producers import ALL, LEADER, PlainProducer
 from corral.simulation.kafka.processors import TIMEOUT_MS, Processor
 from corral.simulation.kafka.producers import Producer, TransactionalProducer
 from corral.simulation.kafka.replica_ledger import ReplicaLedger
 from corral.simulation.kafka.scenarios import Scenario, draw_scenario
+from corral.simulation.kafka.survival import Survival, Voters, Warnings
 from corral.simulation.kafka.testimony import Testimony
+from corral.simulation.world.outages import Outages
 from corral.simulation.world.simulation import Simulation as World
 from corral.simulation.world.simulation import watched_logs
 from corral.system.settings.sources import Entry, Layer
@@ -40,6 +44,11 @@ if TYPE_CHECKING:
 
     from corral.kafka.server.config.model import BrokerConfig
     from corral.simulation.world.computer import Computer
+
+_ENOUGH_RECORDS: Final = 10
+"""The planned fault waits for this number of acknowledged records."""
+_AFTER_FORK_S: Final = 8.0
+"""How long brokers get to delete records, once they are back with metadata that may have gone back in time."""
 
 
 @dataclass(slots=True)
@@ -64,6 +73,9 @@ class Verdict:
 
 class Simulation(World):
     """Brokers, their coordination service and their clients. :meth:`run` may be called once."""
+
+    nemesis: BrokerNemesis
+    poll_s = 0.05
 
     def __init__(
         self, seed: int, scenario: Scenario, directory: Path, show: Callable[[str], object] | None = None
@@ -108,6 +120,15 @@ class Simulation(World):
             for number in range(1, scenario.brokers + 1)
         ]
         self.computers = [*coordination, *self.brokers]
+        self.warnings = Warnings()
+        self._has_lost = self._may_fork = False
+        self._ends_at: float | None = None
+        self._survival = Survival(
+            self.brokers, self._ledger, self.warnings, self.broke, self._records_lost, flushes=scenario.flushes
+        )
+        members_of_both: list[CoordinationComputer | BrokerComputer] = [*coordination, *self.brokers]
+        voters = Voters({each: each.voter_directory for each in members_of_both if each.voter_directory}, self._fork)
+        self._availability = Availability(self.brokers, voters, self._ledger, elections, flushes=scenario.flushes)
         ownership = Ownership()
         producers = [
             *(
@@ -136,16 +157,20 @@ class Simulation(World):
         workers = [*producers, *members]
         if scenario.has_administrator:
             workers.append(self._client(Administrator, "administrator", broker_ids=range(1, scenario.brokers + 1)))
-        auditor = self._client(
-            Auditor,
-            "auditor",
-            all_is_written=lambda: (
-                all(each.is_over for each in workers) and all(each.has_replicated_all for each in self.brokers)
-            ),
+        self._workers = workers
+        self.clients = [*workers, self._client(Auditor, "auditor", all_is_written=self._is_all_written)]
+        outages = Outages(
+            self.timeline,
+            self.computers,
+            self.chance("outages"),
+            self.trace,
+            self.broke,
+            lambda _: self._availability.what_lacks(),
         )
-        self.clients = [*workers, auditor]
         self.nemesis = BrokerNemesis(
-            keeps_power=not scenario.flushes,
+            keeps_power=not (scenario.flushes or scenario.outages),
+            availability=self._availability,
+            outages=outages if scenario.outages else None,
             timeline=self.timeline,
             network=self.network,
             computers=self.computers,
@@ -173,17 +198,72 @@ class Simulation(World):
     def _program_ended(self, computer: Computer[Any]) -> None:
         self.nemesis.restart_later(computer)
 
+    def _is_all_written(self) -> bool:
+        # A transaction whose coordinator has lost its records stays open.
+        return all(each.is_over for each in self._workers) and (
+            self._has_lost or all(each.has_replicated_all for each in self.brokers)
+        )
+
+    def _records_lost(self, reason: str) -> None:
+        """Replace the clients, whose sequences, transactions and offsets may be gone, by one without state."""
+        if self._has_lost:
+            return
+        self._has_lost = True
+        self.trace.tell("checker", f"a loss is excused: {reason}")
+        self.trace.counts[f"excused: {reason}"] += 1
+        survivor = self._client(PlainProducer, "survivor", acks=ALL)
+        survivor.is_stopping = any(each.is_stopping for each in self._workers)
+        for each in self._workers:
+            each.dismiss()
+        self._workers = [survivor]
+        self.clients = [*self.clients, survivor]
+        survivor.start()
+
+    def _fork(self) -> None:
+        if not self._may_fork:
+            self._may_fork = True
+            self.trace.tell("checker", "the metadata may go back in time")
+            self.trace.counts["undecidable for the voters"] += 1
+            self._records_lost("the voters cannot decide")
+            self._survival.keep_everything()
+            for each in self.brokers:
+                each.may_refuse = True
+
+    def broke(self, invariant: str, what: str) -> None:
+        """See the base class. Metadata that has gone back in time gives controller epochs out again."""
+        if not (self._may_fork and invariant == Invariant.ONE_CONTROLLER):
+            super().broke(invariant, what)
+
     def what_lacks(self) -> str:
         """See the base class."""
-        return ", ".join(each.host.name for each in self.clients if not each.is_over)
+        if self._may_fork:
+            self._ends_at = self._ends_at or self.timeline.now + _AFTER_FORK_S
+            return "time" if self.timeline.now < self._ends_at else ""
+        lacks = [each.host.name for each in self.clients if not each.is_over]
+        return ", ".join(filter(None, [self._availability.what_lacks_at_the_end(), *lacks]))
 
     def check(self) -> None:
         """See the base class."""
-        check_logs(self.testimony, self.broke, self._ledger.may_be_lost)
-        check_committed_offsets(self.brokers, self.broke)
+        self._survival.check()
+        if not self._has_lost:
+            check_logs(self.testimony, self.broke, self._ledger.may_be_lost)
+            check_committed_offsets(self.brokers, self.broke)
+        elif not self._may_fork:
+            check_survivors(self.testimony, self.broke, self._ledger.may_be_lost)
+
+    def _strike_planned(self) -> None:
+        has_records = self.testimony.acknowledged >= _ENOUGH_RECORDS
+        if (not has_records or self.nemesis.is_in_outage) and self.timeline.now + self.poll_s < self.scenario.seconds:
+            self.timeline.after(self.poll_s, self._strike_planned)
+            return
+        self.nemesis.strike(self.scenario.planned)
+        if has_records:
+            self.trace.counts["planned fault after writes"] += 1
 
     def run(self) -> Verdict:
         """Run up to the first violation."""
+        if self.scenario.planned and self.scenario.faults:
+            self.timeline.after(self.chance("plan").uniform(0.3, 1) * self.scenario.seconds, self._strike_planned)
         self.play(self.scenario.seconds, faults=self.scenario.faults)
         verdict = Verdict(
             self.seed,
@@ -204,7 +284,7 @@ def _configuration(number: int, logs: Path, coordination: str, scenario: Scenari
         "broker.id": str(number),
         "listeners": f"PLAINTEXT://10.0.2.{number}:{BROKER_PORT}",
         "auto.create.topics.enable": "false",
-        "log.dirs": str(logs),
+        "log.dirs": ",".join([str(logs), *(f"{logs}-{n}" for n in range(2, scenario.log_dirs + 1))]),
         "replica.lag.time.max.ms": "3000",
         "replica.socket.timeout.ms": "4000",
         "controller.socket.timeout.ms": "4000",
@@ -222,10 +302,17 @@ def _configuration(number: int, logs: Path, coordination: str, scenario: Scenari
             "listeners": settings["listeners"] + (f",CONTROLLER://{voters[number]}" if number in voters else ""),
             "controller.listener.names": "CONTROLLER",
             "controller.quorum.voters": ",".join(f"{n}@{address}" for n, address in voters.items()),
-            "broker.session.timeout.ms": "4000",
+            "broker.session.timeout.ms": str(scenario.session_timeout_ms),
         }
+        if scenario.has_metadata_disk and number in voters:
+            settings["metadata.log.dir"] = str(logs.with_name("metadata"))
     else:
-        settings |= {"zookeeper.connect": coordination, "zookeeper.session.timeout.ms": "4000"}
+        settings |= {
+            "zookeeper.connect": coordination,
+            "zookeeper.session.timeout.ms": str(scenario.session_timeout_ms),
+        }
+    if scenario.segment_bytes is not None:
+        settings["log.segment.bytes"] = str(scenario.segment_bytes)
     if scenario.flushes:
         settings["log.flush.interval.messages"] = "1"
     if scenario.compacts:
@@ -248,11 +335,17 @@ def simulate(
     *,
     show: Callable[[str], object] | None = None,
     with_logs: bool = False,
+    stage: Callable[[Simulation], object] | None = None,
 ) -> Verdict:
-    """Run one simulation. ``show`` gets each line of the trace at once, ``with_logs`` with what the servers log."""
+    """Run one simulation. ``show`` gets each line of the trace at once, ``with_logs`` with what the servers log.
+
+    ``stage`` gets the simulation before it runs, to plan faults of its own.
+    """
     with tempfile.TemporaryDirectory(prefix="corral-simulation-") as directory:
         simulation = Simulation(seed, scenario or Scenario(), Path(directory), show)
-        with watched_logs(simulation.trace, [], shown=with_logs):
+        if stage is not None:
+            stage(simulation)
+        with watched_logs(simulation.trace, [("corral.kafka", simulation.warnings)], shown=with_logs):
             return simulation.run()
 
 

@@ -6,7 +6,7 @@ import random
 from dataclasses import dataclass, replace
 from typing import Final
 
-from corral.simulation.kafka.faults import POWER_OF_ONE
+from corral.simulation.kafka.faults import DECLINE, OUTAGE, POWER_OF_ONE
 
 MILD: Final = ("break connections", "slow link", "slow disk", "kill client")
 """Faults that stop no broker."""
@@ -47,14 +47,40 @@ class Scenario:
     flushes: bool = True
     """Whether each record is on the disk before it is acknowledged. If not, no power fails, see
     :data:`corral.simulation.kafka.faults.POWER_OF_ONE` for the exception."""
+    outages: bool = False
+    """Whether outages, lost disks and power failures without a flush are among the faults."""
+    planned: str = ""
+    """A fault that happens for sure, once records were acknowledged."""
+    log_dirs: int = 1
+    has_metadata_disk: bool = False
+    """Whether controllers have ``metadata.log.dir`` on a disk of its own."""
+    segment_bytes: int | None = None
+    session_timeout_ms: int = 4000
+    """Of brokers."""
     compacts: bool = False
-    """Whether the topics of the coordinators are compacted all the time. Their replicas cannot be compared then."""
+    """Whether the topics of the coordinators are compacted all the time."""
     in_flight: int = 5
     """The most batches that an idempotent producer sends at once."""
     pause_s: float = 0.1
     """The mean time between two steps of a client."""
     patience_s: float = 8.0
     """A client gives a connection up when an answer takes longer. Its requests may still arrive."""
+
+
+def with_outages(seed: int, scenario: Scenario) -> Scenario:
+    """Add outages, and the settings that matter in them."""
+    chance = random.Random(f"{seed} outages")
+    return replace(
+        scenario,
+        outages=True,
+        kinds=(),
+        planned=chance.choice((OUTAGE, OUTAGE, OUTAGE, OUTAGE, DECLINE, "")),
+        flushes=chance.random() < 0.5,
+        log_dirs=chance.choice((1, 1, 2)),
+        has_metadata_disk=chance.random() < 0.3,
+        segment_bytes=chance.choice((None, 1000)),
+        session_timeout_ms=chance.choice((1500, 2000, 4000)),
+    )
 
 
 def draw_scenario(

@@ -169,6 +169,10 @@ class Computer(ABC, Generic[P]):
         self.before_mishap: list[Callable[[Any, Mishap], None]] = []
         """Checkers that get the computer and the mishap while the files are still unchanged."""
         self.after_mishap: list[Callable[[Any, Mishap], None]] = []
+        self.before_end: list[Callable[[Any], None]] = []
+        """Checkers that get the computer for a last look at its program."""
+        self.may_refuse = False
+        """Whether the program may refuse to run, because its disk does not fit the others any more."""
         self.is_away = False
         """Whether an outage keeps it from starting."""
         self._copies: list[tuple[dict[Path, Copy], list[Path]]] = []
@@ -268,7 +272,7 @@ class Computer(ABC, Generic[P]):
 
     def _is_excused(self, error: Exception) -> bool:
         """Whether a program may end with this error, because the disk was at fault."""
-        if getattr(error, "errno", None) in (errno.EIO, errno.ENOSPC):
+        if self.may_refuse or getattr(error, "errno", None) in (errno.EIO, errno.ENOSPC):
             return True
         text = str(error)
         self.refuses = any(path.name in text for path in self._damaged) and " at offset " in text
@@ -385,6 +389,8 @@ class Computer(ABC, Generic[P]):
             self.disk.lose_power()
 
     def _end(self, *, silently: bool) -> None:
+        for checker in self.before_end:
+            checker(self)
         program, self.program = self.program, None
         assert program is not None
         loop = self.loop
@@ -399,6 +405,7 @@ class Computer(ABC, Generic[P]):
     def turn_off(self) -> None:
         """End the program at the end of the simulation."""
         self._ended = None
+        self.before_end.clear()
         self._end(silently=False)
 
     def pause(self) -> bool:

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
 PAGE_BYTES: Final = 4096
+_NO_PATH: Final = Path()
 
 
 class PowerLostError(BaseException):
@@ -50,8 +51,12 @@ class Damage:
     offset: int
     data: bytes
     """What is read there from now on. If it is empty, the file ends at the offset."""
+    removes: bool = False
+    """Whether the whole file or directory is gone."""
 
     def __str__(self) -> str:
+        if self.removes:
+            return f"{self.path} is lost"
         what = {0: "the end is lost", 1: "a bit flips"}.get(len(self.data), "a sector is lost")
         return f"{what} in {self.path} at offset {self.offset}"
 
@@ -177,7 +182,7 @@ class Disk(FileSystem):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     def _path(self, descriptor: int) -> Path:
-        return self._open.get(descriptor, Path())
+        return self._open.get(descriptor, _NO_PATH)
 
     def process_dies(self) -> None:
         """Close the files of the dead program. What was written stays."""
@@ -203,6 +208,9 @@ class Disk(FileSystem):
 
     def spoil(self, damage: Damage) -> None:
         """Change bytes of a file without telling the program."""
+        if damage.removes:
+            self._keep(damage.path)
+            return
         descriptor = os.open(damage.path, os.O_RDWR)
         try:
             if damage.data:
@@ -335,7 +343,7 @@ class Disk(FileSystem):
         super().rename(source, target)
         if target.is_dir():
             self._move_directory(source, target)
-        else:
+        elif source in self._open.values():
             self._open = {descriptor: target if path == source else path for descriptor, path in self._open.items()}
         file = self._files.pop(source, None)
         self._files.pop(target, None)
@@ -384,7 +392,8 @@ def _undo(change: _NameChange) -> None:
         # A whole directory was deleted, which no power failure brings back.
         return
     if change.source is not None:
-        change.target.rename(change.source)
+        if change.target.exists():
+            change.target.rename(change.source)
     elif change.kept is None:
         if change.target.is_dir():
             shutil.rmtree(change.target)

@@ -269,7 +269,7 @@ class Nemesis(ABC, Generic[C]):
         """Two sides, with clients on each. Sometimes a computer belongs to both, or one side still hears the other."""
         names = self._names()
         self._chance.shuffle(names)
-        at = self._chance.randrange(1, len(names))
+        at = self._chance.randrange(1, max(2, len(names)))
         left, right = names[:at], names[at:]
         bridge = self._chance.choice(names) if len(names) > 2 and self._chance.random() < 0.2 else None
         clients = list(self._client_names)
@@ -324,7 +324,8 @@ class Nemesis(ABC, Generic[C]):
         return bool(ends)
 
     def _slow_link(self) -> None:
-        one, other = self._chance.sample(self._names(), 2)
+        names = self._names()
+        one, other = self._chance.sample(names if len(names) > 1 else names + self._client_names, 2)
         self._network.slow[one, other] = self._chance.choice((0.005, 0.05, 0.3))
         self._tell(f"slow: from {one} to {other}")
 

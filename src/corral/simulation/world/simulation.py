@@ -38,6 +38,8 @@ class Simulation(ABC):
     computers: Sequence[Computer[Any]]
     clients: Sequence[Client]
     nemesis: Nemesis[Any]
+    poll_s = 0.0
+    """How often :meth:`what_lacks` is asked; 0 for every instant."""
 
     def __init__(self, seed: int, directory: Path, show: Callable[[str], object] | None = None) -> None:
         """``directory`` is for the disks. ``show`` gets each line of the trace at once."""
@@ -98,7 +100,11 @@ class Simulation(ABC):
         for client in self.clients:
             client.stop()
         deadline = self.timeline.now + HEALING_S
-        self.timeline.run(deadline, lambda: self.is_broken or not self.what_lacks())
+        if self.poll_s:
+            while self.timeline.now < deadline and not self.is_broken and self.what_lacks():
+                self.timeline.run(self.timeline.now + self.poll_s, lambda: self.is_broken)
+        else:
+            self.timeline.run(deadline, lambda: self.is_broken or not self.what_lacks())
         if self.is_broken:
             return
         if missing := self.what_lacks():
@@ -125,7 +131,7 @@ def watched_logs(trace: Trace, watches: Sequence[tuple[str, logging.Handler]], *
     with contextlib.ExitStack() as stack:
         stack.enter_context(_handled(*everything, logging.INFO if shown else logging.CRITICAL + 1))
         for name, handler in watches:
-            stack.enter_context(_handled(name, handler, logging.INFO))
+            stack.enter_context(_handled(name, handler, logging.INFO if shown else max(handler.level, logging.INFO)))
         stack.callback(gc.enable)
         gc.disable()
         yield

@@ -1,0 +1,114 @@
+"""Decides which partitions must be served after an outage, while some computers are still away."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from corral.simulation.kafka.administrator import OTHER_TOPIC
+from corral.simulation.world.disk import Fate
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from corral.kafka.replication.partition import Partition
+    from corral.simulation.kafka.computers import BrokerComputer
+    from corral.simulation.kafka.elections import Elections
+    from corral.simulation.kafka.history import History
+    from corral.simulation.kafka.replica_ledger import ReplicaLedger
+    from corral.simulation.kafka.survival import Voters
+    from corral.simulation.world.computer import Computer
+
+
+class Availability:
+    """A partition must be served if a majority of intact voters is back, and one of these:
+
+    - all its replicas;
+    - two replicas that were in sync, and have lost nothing that they acknowledged;
+    - one replica that has stopped cleanly while nothing could be acknowledged without it.
+    """
+
+    def __init__(
+        self,
+        brokers: Sequence[BrokerComputer],
+        voters: Voters,
+        ledger: ReplicaLedger,
+        elections: Elections,
+        *,
+        flushes: bool,
+    ) -> None:
+        self._brokers = {each.node_id: each for each in brokers}
+        self._voters = voters
+        self._ledger = ledger
+        self._elections = elections
+        self._flushes = flushes
+        self._in_sync: dict[History, list[BrokerComputer]] = {}
+        self._needed: dict[History, tuple[BrokerComputer, int]] = {}
+        """A replica that was asked to stop while the ISR had its minimum size, and its life then."""
+        self._lives: dict[Computer[Any], int] = {}
+
+    def _leader(self, history: History) -> Partition | None:
+        newest = max(history.leaders, default=0)
+        for each in self._brokers.values():
+            replica = each.replica(history.topic, history.index)
+            if replica is not None and replica.is_leader and replica.leader_epoch >= newest:
+                return replica
+        return None
+
+    def _settled_isr(self, history: History) -> list[BrokerComputer]:
+        """The running members of the ISR, if the leader and the metadata agree on it and no change is under way."""
+        leader = self._leader(history)
+        if leader is None or (leader.followers is not None and leader.followers.wanted is not None):
+            return []
+        if self._elections.stored_isr(history.topic, history.index) != set(leader.isr):
+            return []
+        members = (self._brokers[each] for each in leader.isr)
+        return [each for each in members if each.replica(history.topic, history.index) and not each.is_stopping]
+
+    def before_outage(self) -> None:
+        """Note who is in sync."""
+        self._lives = {each: each.life for each in self._brokers.values()}
+        self._in_sync = {each: self._settled_isr(each) for each in self._ledger.histories if each.topic != OTHER_TOPIC}
+
+    def before_stop(self, broker: BrokerComputer) -> None:
+        """Note the partitions that can acknowledge nothing without a broker."""
+        for history in self._ledger.histories:
+            leader = self._leader(history)
+            if leader is not None and broker in self._settled_isr(history):
+                running = sum(self._brokers[each].is_up for each in leader.replicas)
+                if running <= leader.log.config.min_insync_replicas:
+                    self._needed[history] = broker, broker.life
+
+    def _is_sound(self, broker: BrokerComputer, *, has_synced: bool) -> bool:
+        fates = {each.fate for each in broker.mishaps if each.life >= self._lives[broker]}
+        return not broker.is_away and fates <= ({Fate.UNSYNCED_LOST} if has_synced else set())
+
+    def _must_be_served(self, history: History) -> bool:
+        replicas = self._elections.stored_replicas(history.topic, history.index)
+        if replicas and not any(self._brokers[each].is_away for each in replicas):
+            return True
+        if history in self._needed:
+            broker, life = self._needed[history]
+            if life == self._lives[broker] == broker.last_clean_life and self._is_sound(broker, has_synced=True):
+                return True
+        in_sync = [each for each in self._in_sync[history] if each.node_id in replicas]
+        return sum(self._is_sound(each, has_synced=self._flushes) for each in in_sync) >= 2
+
+    def what_lacks(self) -> str:
+        """A partition that must be served and is not; empty if there is none."""
+        if self._voters.must_serve(self._elections.has_served):
+            for history in self._ledger.histories:
+                if history in self._in_sync and self._must_be_served(history) and (lack := self._lack(history)):
+                    return lack
+        return ""
+
+    def what_lacks_at_the_end(self) -> str:
+        """A partition without a leader, or with a replica that is not in sync; empty if there is none."""
+        lacks = (self._lack(each) for each in self._ledger.histories if each.topic != OTHER_TOPIC)
+        return next(filter(None, lacks), "")
+
+    def _lack(self, history: History) -> str:
+        leader = self._leader(history)
+        if leader is None:
+            return f"{history} has no leader"
+        back = {each for each in leader.replicas if not self._brokers[each].is_away}
+        return "" if set(leader.isr) == back else f"{history} has the ISR {sorted(leader.isr)}, not {sorted(back)}"

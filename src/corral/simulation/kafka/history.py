@@ -1,0 +1,76 @@
+"""What a partition has replicated, and how much of it a log on a disk still has."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from corral.simulation.kafka.stored import read_batches, segments
+
+if TYPE_CHECKING:
+    from corral.simulation.kafka.stored import Batch
+
+
+class Term(NamedTuple):
+    """A leader in its epoch."""
+
+    host: str
+    epochs: list[tuple[int, int]]
+    """Those of its log when it began, with their first offsets. Its own is the last."""
+
+
+@dataclass(slots=True, eq=False)
+class History:
+    """What all replicas of a partition must have."""
+
+    topic: str
+    index: int
+    is_compacted: bool
+    """Whether each replica may have removed other records."""
+    replicas: tuple[int, ...] = ()
+    """As the newest leader knows them."""
+    batches: dict[int, Batch] = field(default_factory=dict)
+    """By their first offsets."""
+    end_offset: int = 0
+    leaders: dict[int, Term] = field(default_factory=dict)
+    """By epoch."""
+    losses: list[tuple[int, int]] = field(default_factory=list)
+    """For each excused loss: the first epoch without the records, and the offset from which they are gone."""
+    shortened: dict[str, int] = field(default_factory=dict)
+    """The hosts whose logs have lost synced records and look healthy, with the offset that each had reached."""
+    holes: dict[str, int] = field(default_factory=dict)
+    """By host: where a segment has lost its end. In a compacted log, the files do not show that."""
+
+    def __str__(self) -> str:
+        return f"{self.topic}-{self.index}"
+
+    def has(self, batch: Batch) -> bool:
+        """Whether a stored batch is the replicated one, or what compaction has left of it."""
+        known = self.batches.get(batch.offset)
+        if known == batch or not self.is_compacted:
+            return known == batch
+        return known is not None and known[:3] == batch[:3] and batch.is_intact
+
+    def intact_end(self, directory: Path) -> int:
+        """The offset up to which a log has this history."""
+        end = 0
+        for number, (base, segment) in enumerate(segments(directory)):
+            if number and base > end and not self.is_compacted:
+                break
+            end = max(end, base)
+            unread = Path(segment).stat().st_size
+            for batch in read_batches(segment):
+                if not self.has(batch) or (batch.offset > end and not self.is_compacted):
+                    break
+                end = max(end, batch.next_offset)
+                unread -= len(batch.data)
+            if unread:
+                break
+        return min(end, self.end_offset)
+
+    def lose(self, epoch: int, offset: int) -> list[Batch]:
+        """Forget the batches from an offset on, and return them."""
+        self.losses.append((epoch, offset))
+        self.end_offset = offset
+        return [self.batches.pop(each) for each in list(self.batches) if each >= offset]

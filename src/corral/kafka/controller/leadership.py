@@ -83,7 +83,10 @@ def recovered_state(now: Situation, state: PartitionState, replicas: Sequence[Re
     if not replicas:
         return state
     choice = choose(replicas)
-    if choice.is_proven or not now.awaited({replica.broker for replica in replicas}):
+    reported = {replica.broker for replica in replicas}
+    is_certain = any(replica.integrity is Integrity.COMPLETE for replica in replicas)
+    # Two killed replicas can both be wrong, so a third one that runs is heard, too.
+    if is_certain or (choice.is_proven and not now.expects_report(reported)) or not now.awaited(reported):
         return _changed(now, state, choice.isr[0], choice.isr)
     # Apache's controller would elect any member of the ISR.
     incomplete = [each.broker for each in replicas if each.integrity < Integrity.LIKELY and each.broker in state.isr]

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+import re
+from typing import TYPE_CHECKING, Any, Final
 
 from corral.simulation.kafka.administrator import OTHER_TOPIC
 from corral.simulation.world.disk import Fate
@@ -15,8 +16,10 @@ if TYPE_CHECKING:
     from corral.simulation.kafka.elections import Elections
     from corral.simulation.kafka.history import History
     from corral.simulation.kafka.replica_ledger import ReplicaLedger
-    from corral.simulation.kafka.survival import Voters
+    from corral.simulation.kafka.survival import Voters, Warnings
     from corral.simulation.world.computer import Computer
+
+_WAITING: Final = re.compile(r"Waiting for brokers? ([^.]+)")
 
 
 class Availability:
@@ -25,6 +28,8 @@ class Availability:
     - all its replicas;
     - two replicas that were in sync, and have lost nothing that they acknowledged;
     - one replica that has stopped cleanly while nothing could be acknowledged without it.
+
+    For any other partition without a leader, the log must name a broker for which it waits.
     """
 
     def __init__(
@@ -33,6 +38,7 @@ class Availability:
         voters: Voters,
         ledger: ReplicaLedger,
         elections: Elections,
+        warnings: Warnings,
         *,
         flushes: bool,
     ) -> None:
@@ -40,10 +46,13 @@ class Availability:
         self._voters = voters
         self._ledger = ledger
         self._elections = elections
+        self._warnings = warnings
+        self._old_warnings = 0
         self._flushes = flushes
         self._in_sync: dict[History, list[BrokerComputer]] = {}
         self._needed: dict[History, tuple[BrokerComputer, int]] = {}
-        """A replica that was asked to stop while the ISR had its minimum size, and its life then."""
+        """A replica that was asked to stop while the ISR had its minimum size, and all starts up to then."""
+        self._written: set[History] = set()
         self._lives: dict[Computer[Any], int] = {}
 
     def _leader(self, history: History) -> Partition | None:
@@ -66,6 +75,8 @@ class Availability:
 
     def before_outage(self) -> None:
         """Note who is in sync."""
+        self._old_warnings = len(self._warnings.lines)
+        self._written = {each for each in self._ledger.histories if each.end_offset}
         self._lives = {each: each.life for each in self._brokers.values()}
         self._in_sync = {each: self._settled_isr(each) for each in self._ledger.histories if each.topic != OTHER_TOPIC}
 
@@ -76,7 +87,7 @@ class Availability:
             if leader is not None and broker in self._settled_isr(history):
                 running = sum(self._brokers[each].is_up for each in leader.replicas)
                 if running <= leader.log.config.min_insync_replicas:
-                    self._needed[history] = broker, broker.life
+                    self._needed[history] = broker, sum(each.life for each in self._brokers.values())
 
     def _is_sound(self, broker: BrokerComputer, *, has_synced: bool) -> bool:
         fates = {each.fate for each in broker.mishaps if each.life >= self._lives[broker]}
@@ -87,11 +98,18 @@ class Availability:
         if replicas and not any(self._brokers[each].is_away for each in replicas):
             return True
         if history in self._needed:
-            broker, life = self._needed[history]
-            if life == self._lives[broker] == broker.last_clean_life and self._is_sound(broker, has_synced=True):
+            broker, starts = self._needed[history]
+            is_still_needed = starts == sum(self._lives.values())
+            if (
+                is_still_needed
+                and self._lives[broker] == broker.last_clean_life
+                and self._is_sound(broker, has_synced=True)
+            ):
                 return True
         in_sync = [each for each in self._in_sync[history] if each.node_id in replicas]
-        return sum(self._is_sound(each, has_synced=self._flushes) for each in in_sync) >= 2
+        # A new log is first synced with its first record. Before that it can vanish, and a missing log proves nothing.
+        has_synced = self._flushes and history in self._written
+        return sum(self._is_sound(each, has_synced=has_synced) for each in in_sync) >= 2
 
     def what_lacks(self) -> str:
         """A partition that must be served and is not; empty if there is none."""
@@ -99,7 +117,17 @@ class Availability:
             for history in self._ledger.histories:
                 if history in self._in_sync and self._must_be_served(history) and (lack := self._lack(history)):
                     return lack
+                if history in self._in_sync and self._leader(history) is None and not self._is_explained(history):
+                    return f"{history} has no leader, and no broker says for whom it waits"
         return ""
+
+    def _is_explained(self, history: History) -> bool:
+        if all(each.is_away for each in self._brokers.values()):
+            return True
+        replicas = self._elections.stored_replicas(history.topic, history.index)
+        away = {str(each) for each in replicas if self._brokers[each].is_away}
+        named = (_WAITING.search(line) for _, line in self._warnings.lines[self._old_warnings :])
+        return any(each and away & set(re.findall(r"\d+", each[1])) for each in named)
 
     def what_lacks_at_the_end(self) -> str:
         """A partition without a leader, or with a replica that is not in sync; empty if there is none."""

@@ -77,7 +77,9 @@ class Elections:
     def _note(self, partition: int, state: PartitionState) -> None:
         before = self._states[partition]
         self._states[partition] = state
-        if self._allows_unclean and before is not None and state.leader not in (NO_LEADER, *before.isr):
+        if before is None or not self._allows_unclean or state.leader == NO_LEADER:
+            return
+        if state.leader not in before.isr or state.is_recovering:
             self.unclean[partition].add(state.leader_epoch)
 
     def has_served(self, voter: Computer[Any]) -> bool:

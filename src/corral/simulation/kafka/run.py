@@ -128,7 +128,9 @@ class Simulation(World):
         )
         members_of_both: list[CoordinationComputer | BrokerComputer] = [*coordination, *self.brokers]
         voters = Voters({each: each.voter_directory for each in members_of_both if each.voter_directory}, self._fork)
-        self._availability = Availability(self.brokers, voters, self._ledger, elections, flushes=scenario.flushes)
+        self._availability = Availability(
+            self.brokers, voters, self._ledger, elections, self.warnings, flushes=scenario.flushes
+        )
         ownership = Ownership()
         producers = [
             *(
@@ -285,6 +287,8 @@ def _configuration(number: int, logs: Path, coordination: str, scenario: Scenari
         "listeners": f"PLAINTEXT://10.0.2.{number}:{BROKER_PORT}",
         "auto.create.topics.enable": "false",
         "log.dirs": ",".join([str(logs), *(f"{logs}-{n}" for n in range(2, scenario.log_dirs + 1))]),
+        # Jumps of a clock add up to more than the default.
+        "log.message.timestamp.after.max.ms": str(2**62),
         "replica.lag.time.max.ms": "3000",
         "replica.socket.timeout.ms": "4000",
         "controller.socket.timeout.ms": "4000",

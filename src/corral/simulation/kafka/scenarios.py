@@ -45,8 +45,7 @@ class Scenario:
     fault_pause_s: float | None = None
     """The mean time between two faults; drawn from the seed if it is None."""
     flushes: bool = True
-    """Whether each record is on the disk before it is acknowledged. If not, no power fails, see
-    :data:`corral.simulation.kafka.faults.POWER_OF_ONE` for the exception."""
+    """Whether each record is on the disk before it is acknowledged. If not, power fails only with ``outages``."""
     outages: bool = False
     """Whether outages, lost disks and power failures without a flush are among the faults."""
     planned: str = ""
@@ -67,15 +66,19 @@ class Scenario:
     """A client gives a connection up when an answer takes longer. Its requests may still arrive."""
 
 
-def with_outages(seed: int, scenario: Scenario) -> Scenario:
-    """Add outages, and the settings that matter in them."""
+def _add_outages(seed: int, scenario: Scenario) -> Scenario:
+    """Add outages to most scenarios, and the settings that matter in them."""
     chance = random.Random(f"{seed} outages")
+    if chance.random() < 0.1:
+        return scenario
     return replace(
         scenario,
         outages=True,
         kinds=(),
-        planned=chance.choice((OUTAGE, OUTAGE, OUTAGE, OUTAGE, DECLINE, "")),
+        planned=chance.choice((OUTAGE, OUTAGE, OUTAGE, OUTAGE, DECLINE)),
         flushes=chance.random() < 0.5,
+        # Clients go on through an outage, which makes the run longer.
+        pause_s=1.5 * scenario.pause_s,
         log_dirs=chance.choice((1, 1, 2)),
         has_metadata_disk=chance.random() < 0.3,
         segment_bytes=chance.choice((None, 1000)),
@@ -113,6 +116,7 @@ def draw_scenario(
         seconds=seconds,
         faults=faults,
     )
+    scenario = _add_outages(seed, scenario)
     if kraft:
         scenario = replace(scenario, kraft=True, coordination_servers=3 if brokers >= 3 else 1)
     if replicas > 1 and chance.random() < 0.1:

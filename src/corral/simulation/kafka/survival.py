@@ -182,7 +182,8 @@ class Survival:
     def _forget_destroyed(self) -> None:
         if self._to_keep:
             # Records after a destroyed batch are in no intact log.
-            files, ends = self._all_files(), dict[History, int]()
+            files = self._all_files()
+            ends: dict[History, int] = {}
             for history, batch in self._to_keep:
                 if batch.data not in files:
                     ends.setdefault(history, batch.offset)

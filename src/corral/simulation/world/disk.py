@@ -353,9 +353,11 @@ class Disk(FileSystem):
 
     def _move_directory(self, source: Path, target: Path) -> None:
         """What is remembered of a directory has other names now."""
+        prefix = f"{source}/"
 
         def moved(path: Path) -> Path:
-            return target / path.relative_to(source) if path.is_relative_to(source) else path
+            # Text is compared many times faster than paths.
+            return target / path.relative_to(source) if f"{path}/".startswith(prefix) else path
 
         self._files = {moved(path): file for path, file in self._files.items()}
         self._open = {descriptor: moved(path) for descriptor, path in self._open.items()}

@@ -5,13 +5,15 @@ from __future__ import annotations
 import pytest
 
 from corral.simulation.kafka.run import simulate_drawn
+from tests.simulation.seeds import BATCHES
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4, 9))
-def test_drawn_seeds(seed: int) -> None:
-    verdict = simulate_drawn(seed, seconds=5.0, faults=True, kraft=True)
-    assert verdict.violations == [], verdict
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("seeds", BATCHES, ids=str)
+def test_drawn_seeds(seeds: range) -> None:
+    verdicts = (simulate_drawn(seed, seconds=5.0, faults=True, kraft=True) for seed in seeds)
+    assert [str(each) for each in verdicts if each.violations] == []
 
 
 def test_a_seed_repeats_its_run() -> None:

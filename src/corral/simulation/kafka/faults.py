@@ -24,7 +24,7 @@ POWER_OF_ONE: Final = "lose power of one"
 
 OUTAGE: Final = "outage"
 DECLINE: Final = "decline"
-"""Brokers stop cleanly in turn. Then comes an outage, in which the last one has a loss and returns first."""
+"""Brokers stop cleanly in turn. Then comes an outage, in which the last one often has a loss and returns first."""
 
 DEAF_TO_A_CLIENT: Final = "deaf to a client"
 """Happens only if it is asked for. What the client has sent arrives after it has given up."""
@@ -153,6 +153,9 @@ class BrokerNemesis(Nemesis[Computer[Any]]):
             return False
         last, *others = self._chance.sample(self._brokers, len(self._brokers))
         outage = self._draw_outage()
+        if self._chance.random() < 0.5:
+            self.stop_in_turn([last, *others][self._chance.randrange(2) :], outage)
+            return True
         fate = self._chance.choice((*LOSSES, Fate.UNSYNCED_LOST))
         returns = tuple(
             replace(each, fate=fate, after_s=0.0, is_late=False)

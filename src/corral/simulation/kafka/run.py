@@ -32,7 +32,8 @@ from corral.simulation.kafka.producers import Producer, TransactionalProducer
 from corral.simulation.kafka.replica_ledger import ReplicaLedger
 from corral.simulation.kafka.scenarios import Scenario, draw_scenario
 from corral.simulation.kafka.survival import Survival, Voters, Warnings
-from corral.simulation.kafka.testimony import Testimony
+from corral.simulation.kafka.testimony import Sent, Testimony
+from corral.simulation.world.disk import Fate
 from corral.simulation.world.outages import Outages
 from corral.simulation.world.simulation import Simulation as World
 from corral.simulation.world.simulation import watched_logs
@@ -248,10 +249,16 @@ class Simulation(World):
         """See the base class."""
         self._survival.check()
         if not self._has_lost:
-            check_logs(self.testimony, self.broke, self._ledger.may_be_lost)
+            check_logs(self.testimony, self.broke, self._may_be_lost)
             check_committed_offsets(self.brokers, self.broke)
         elif not self._may_fork:
-            check_survivors(self.testimony, self.broke, self._ledger.may_be_lost)
+            check_survivors(self.testimony, self.broke, self._may_be_lost)
+
+    def _may_be_lost(self, sent: Sent) -> bool:
+        # With acks=1 the leader's disk may have had the only copy.
+        mishaps = () if sent.waits_for_all else self.brokers[sent.leader - 1].mishaps
+        is_destroyed = any(each.fate is not Fate.UNSYNCED_LOST or not self.scenario.flushes for each in mishaps)
+        return is_destroyed or self._ledger.may_be_lost(sent)
 
     def _strike_planned(self) -> None:
         has_records = self.testimony.acknowledged >= _ENOUGH_RECORDS
@@ -317,6 +324,8 @@ def _configuration(number: int, logs: Path, coordination: str, scenario: Scenari
         }
     if scenario.segment_bytes is not None:
         settings["log.segment.bytes"] = str(scenario.segment_bytes)
+    if scenario.outages:
+        settings["min.insync.replicas"] = str(scenario.min_isr)
     if scenario.flushes:
         settings["log.flush.interval.messages"] = "1"
     if scenario.compacts:
@@ -324,8 +333,8 @@ def _configuration(number: int, logs: Path, coordination: str, scenario: Scenari
             "log.cleaner.backoff.ms": "300",
             "log.cleaner.min.cleanable.ratio": "0.01",
             "log.cleaner.delete.retention.ms": "500",
-            "offsets.topic.segment.bytes": "4000",
-            "transaction.state.log.segment.bytes": "4000",
+            "offsets.topic.segment.bytes": str(scenario.segment_bytes or 4000),
+            "transaction.state.log.segment.bytes": str(scenario.segment_bytes or 4000),
         }
     config = read(None, [Entry(name, text, "the simulation", Layer.ARGUMENT) for name, text in settings.items()]).config
     # Real brokers accept only longer ones.

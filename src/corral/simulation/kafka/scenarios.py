@@ -75,13 +75,13 @@ def _add_outages(seed: int, scenario: Scenario) -> Scenario:
         scenario,
         outages=True,
         kinds=(),
-        planned=chance.choice((OUTAGE, OUTAGE, OUTAGE, OUTAGE, DECLINE)),
+        planned=chance.choice((OUTAGE, OUTAGE, DECLINE)),
         flushes=chance.random() < 0.5,
         # Clients go on through an outage, which makes the run longer.
         pause_s=1.5 * scenario.pause_s,
         log_dirs=chance.choice((1, 1, 2)),
         has_metadata_disk=chance.random() < 0.3,
-        segment_bytes=chance.choice((None, 1000)),
+        segment_bytes=chance.choice((None, 400, 1000)),
         session_timeout_ms=chance.choice((1500, 2000, 4000)),
     )
 

@@ -332,13 +332,15 @@ class LogManager:
                 elif known_id != topic_id:
                     self.keep_aside(topic, partition)
                     opened = None
-            return opened or self._create(key, topic_id, is_new=is_new)
+            # A replica that a reassignment adds is called new again after a power failure. Without its topic id, its
+            # records would then count as those of an earlier topic.
+            return opened or self._create(key, topic_id, is_new=is_new, syncs_id=is_new and not is_in_sync)
         except DiskError as error:
             self._is_retry_due |= is_shortage(error)
             raise
 
-    def _write_topic_id(self, opened: PartitionLog, topic_id: bytes) -> None:
-        replace_file(opened.directory / PARTITION_METADATA, encode_topic_id(topic_id), self._filesystem, sync=False)
+    def _write_topic_id(self, opened: PartitionLog, topic_id: bytes, *, sync: bool = False) -> None:
+        replace_file(opened.directory / PARTITION_METADATA, encode_topic_id(topic_id), self._filesystem, sync=sync)
 
     def _reopen(self, key: PartitionKey, *, is_new: bool) -> PartitionLog | None:
         """Open a log that could not be opened before, if there is one. Raises StorageError."""
@@ -361,7 +363,7 @@ class LogManager:
                 return opened
         return None
 
-    def _create(self, key: PartitionKey, topic_id: bytes, *, is_new: bool) -> PartitionLog:
+    def _create(self, key: PartitionKey, topic_id: bytes, *, is_new: bool, syncs_id: bool = False) -> PartitionLog:
         """Create an empty log. Raises StorageError."""
         usable = [directory for directory in self.directories if directory.failure is None]
         if not is_new and len(usable) < len(self.directories):
@@ -380,7 +382,7 @@ class LogManager:
             created = self._open_log(directory, key, path, LastStop(is_clean=True))
             created.was_missing = not is_new
             if any(topic_id):
-                self._write_topic_id(created, topic_id)
+                self._write_topic_id(created, topic_id, sync=syncs_id)
         return created
 
     @contextmanager

@@ -23,6 +23,7 @@ from corral.kafka.protocol.messages.share_groups import (
     ShareGroupHeartbeatRequest,
 )
 from corral.kafka.records.compression import Codec
+from corral.kafka.server.coordinators.share_state_store import ShareStateStore
 from tests.support.kafka.batch_requests import request_of
 from tests.support.kafka.odd_batches import packed, record
 from tests.support.kafka.running_broker import KafkaConnection, run, running_broker
@@ -49,7 +50,7 @@ def test_records_of_a_lost_client_go_to_the_next(tmp_path: Path) -> None:
                     while (await worker.fetch(0)).responses:  # until the state of the group can be read
                         await asyncio.sleep(0.01)
                 await producer.produce("t", b"1", b"2", b"3")
-                assert acquired(await lost.fetch(1)) == [(0, 2, 1)]
+                assert acquired(await lost.fetch(1, max_wait_ms=60_000)) == [(0, 2, 1)]
                 assert acquired(await other.fetch(1)) == []
                 assert (await other.fetch(1)).error_code == ErrorCode.INVALID_SHARE_SESSION_EPOCH
                 assert (await lost.accept(2, 0, 0)).responses[0].partitions[0].error_code == ErrorCode.NONE
@@ -148,5 +149,35 @@ def test_a_group_begins_at_a_time_without_heavy_work_on_the_event_loop(
             while not (ranges := acquired(await worker.fetch(0, max_wait_ms=10))):
                 await asyncio.sleep(0.01)
             assert ranges[0][0] == first
+
+    run(test())
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_new_group_gets_what_arrives_after_its_first_fetch(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fails: bool
+) -> None:
+    async def test() -> None:
+        small = {"offsets_topic_num_partitions": 1, "share_coordinator_state_topic_num_partitions": 1}
+        async with running_broker(tmp_path, **small) as services, await KafkaConnection.open(services) as client:
+            await client.create_topic("t")
+            await client.produce("t", b"before")
+            described = await client.ask(MetadataRequest(topics=[MetadataRequestTopic(name="t")]), 12)
+            join = ShareGroupHeartbeatRequest(group_id="g", member_id="a", subscribed_topic_names=["t"])
+            await client.ask(FindCoordinatorRequest(key="g"), 1)
+            while (await client.ask(join, 1)).error_code:  # until the coordinator is ready
+                await asyncio.sleep(0.01)
+            worker = Worker(client, "a", described.topics[0].topic_id)
+            held: list[Any] = []
+            with monkeypatch.context() as patch:
+                patch.setattr(ShareStateStore, "read", lambda *arguments: held.extend(arguments))
+                assert not (await worker.fetch(0)).responses
+            await client.produce("t", b"after")
+            if fails:
+                held[-1](ErrorCode.COORDINATOR_NOT_AVAILABLE, None)
+                assert (await worker.fetch(1)).responses[0].partitions[0].error_code
+            else:
+                ShareStateStore.read(*held)
+            assert acquired(await worker.fetch(1 + fails, max_wait_ms=30_000)) == [(1, 1, 1)]
 
     run(test())

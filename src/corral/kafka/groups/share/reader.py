@@ -339,6 +339,11 @@ class ShareReaders:
         self._find_since = find_since
         self._write_dead_letters = write_dead_letters
         self._readers: dict[ShareKey, ShareReader] = {}
+        self._first_ends: dict[ShareKey, int] = {}
+        """The high watermark at a group's first fetch, until its state is known. It outlasts readers that fail.
+
+        A new group begins there: its members get empty responses meanwhile, and must not skip what arrives after them.
+        """
 
     def find(self, key: ShareKey) -> ShareReader | None:
         """A reader that is in use."""
@@ -356,16 +361,17 @@ class ShareReaders:
         if reader is not None and reader.partition is partition:
             if not reader.error:
                 return reader
-            self.close(key)
+            del self._readers[key]
             return reader.error
         limits = partial(self._settings.share_limits, key.group_id)
         reader = ShareReader(key, partition, limits, self._states, self._timers, self._write_dead_letters)
-        self.close(key)
+        if key in self._readers:
+            self.close(key)
         self._readers[key] = reader
-        self._load(reader)
+        self._load(reader, self._first_ends.setdefault(key, partition.high_watermark))
         return reader
 
-    def _load(self, reader: ShareReader) -> None:
+    def _load(self, reader: ShareReader, end_offset: int) -> None:
         """Read the state of a partition. A group that has not read it before gets one.
 
         Such a group is often created by setting where it begins, at another broker and a moment ago.
@@ -376,6 +382,7 @@ class ShareReaders:
             if error:
                 reader.fail(ErrorCode.NOT_LEADER_OR_FOLLOWER)
             elif state is not None:
+                self._first_ends.pop(reader.key, None)
                 is_committed = self._settings.text(group_id, "share.isolation.level") == "read_committed"
                 reader.begin(state, _READ_COMMITTED if is_committed else 0)
             else:
@@ -385,7 +392,7 @@ class ShareReaders:
             if error:
                 reader.fail(ErrorCode.NOT_LEADER_OR_FOLLOWER)
             else:
-                self._find_first_offset(group_id, reader.partition, initialize)
+                self._find_first_offset(group_id, reader.partition, end_offset, initialize)
 
         def initialize(start_offset: int | None) -> None:
             if start_offset is None or reader.partition.is_closed:
@@ -397,15 +404,15 @@ class ShareReaders:
             if error:
                 reader.fail(ErrorCode.NOT_LEADER_OR_FOLLOWER)
             else:
-                self._load(reader)
+                self._load(reader, end_offset)
 
         self._states.read(reader.key, reader.leader_epoch, found)
 
-    def _find_first_offset(self, group_id: str, partition: Partition, done: Callable[[int | None], None]) -> None:
+    def _find_first_offset(
+        self, group_id: str, partition: Partition, end_offset: int, done: Callable[[int | None], None]
+    ) -> None:
         """Call ``done`` with where a group begins that has not read the partition before; None if it has to retry."""
         reset = self._settings.text(group_id, "share.auto.offset.reset")
-        # Records that arrive during a look-up must not be skipped.
-        end_offset = partition.high_watermark
         if reset.startswith(BY_DURATION):
             since_ms = max(self._wall_ms() - parse_duration(reset.removeprefix(BY_DURATION)), 0)
             self._find_since(partition, since_ms, lambda offset: done(end_offset if offset == -1 else offset))
@@ -414,12 +421,14 @@ class ShareReaders:
 
     def close(self, key: ShareKey) -> None:
         """Stop serving a group in a partition, because its state is changed or another broker leads."""
+        self._first_ends.pop(key, None)
         reader = self._readers.pop(key, None)
         if reader is not None:
             reader.close()
 
     def close_unused(self, group_id: str, is_used: Callable[[], bool]) -> None:
         """No member of a group fetches here any more: read its state again next time, because it may be changed."""
+        self._first_ends = {key: end for key, end in self._first_ends.items() if key.group_id != group_id}
         for key, reader in tuple(self._readers.items()):
             if key.group_id == group_id:
                 reader.when_stored(partial(self._close_unused, reader, is_used))

@@ -7,7 +7,7 @@ import json
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
-from urllib.parse import unquote, urlencode, urlsplit
+from urllib.parse import quote_plus, unquote, urlencode, urlsplit
 
 from corral.kafka.client.connection import KERBEROS, Authenticator, PasswordAuthenticator
 from corral.kafka.client.tls_properties import read_store
@@ -59,10 +59,18 @@ class SaslSettings:
     """Whether ``token_url`` is Azure's metadata service, which needs no credentials."""
     subject_claim: str = ""
     """The claim that names the user, if it is not ``sub``."""
+    encodes_credentials: bool = False
+    """Whether client id and secret are URL-encoded (RFC 6749, 2.3.1). Not all servers decode them."""
 
     @property
     def is_delegation_token(self) -> bool:
         return self.mechanism in HASHES and self.options.get("tokenauth", "").lower() == "true"
+
+    @property
+    def client_credentials(self) -> tuple[str, str]:
+        """Client id and secret, as the OAuth server gets them."""
+        name, secret = self.options.get("clientId", ""), self.options.get("clientSecret", "")
+        return (quote_plus(name), quote_plus(secret)) if self.encodes_credentials else (name, secret)
 
     @property
     def extensions(self) -> dict[str, str]:
@@ -139,7 +147,7 @@ class BearerAuthenticator:
         elif settings.assertion is not None:
             form |= {"grant_type": JWT_BEARER, "assertion": make_assertion(settings.assertion, now_s)}
         else:
-            headers["Authorization"] = basic_authorization(options.get("clientId", ""), options.get("clientSecret", ""))
+            headers["Authorization"] = basic_authorization(*settings.client_credentials)
         response = fetch(
             url,
             None if settings.asks_metadata_service else urlencode(form).encode(),

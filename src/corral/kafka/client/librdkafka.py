@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import ssl
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from corral.kafka.client.authentication import BearerAuthenticator, token_server_store
@@ -173,6 +174,10 @@ def _sasl(properties: ClientProperties) -> dict[str, Any]:
             "sasl.oauthbearer.scope": "scope",
         }
         settings |= {"sasl.oauthbearer.method": "oidc", "sasl.oauthbearer.token.endpoint.url": sasl.token_url}
+        if sasl.encodes_credentials:
+            # librdkafka sends both as they are.
+            name, secret = sasl.client_credentials
+            sasl = replace(sasl, options={**sasl.options, "clientId": name, "clientSecret": secret})
         if sasl.extensions:
             settings["sasl.oauthbearer.extensions"] = ",".join(map("=".join, sasl.extensions.items()))
         if (store := token_server_store(sasl.options)) is not None:

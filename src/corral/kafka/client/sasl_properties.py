@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
 _JAAS: Final = "sasl.jaas.config"
 _JAAS_FILE: Final = "java.security.auth.login.config"
 TOKEN_URL: Final = "sasl.oauthbearer.token.endpoint.url"
+_URLENCODE: Final = "sasl.oauthbearer.header.urlencode"
 _MECHANISMS: Final = ("PLAIN", *HASHES, BEARER, KERBEROS)
 _OPTIONS: Final = {
     "sasl.username": "username",
@@ -46,8 +48,11 @@ def read_sasl(unread: dict[str, str], environment: Mapping[str, str]) -> SaslSet
     options = _login_options(unread.pop(_JAAS, ""), environment)
     options |= {option: value for key, option in _OPTIONS.items() if (value := unread.pop(key, ""))}
     url = unread.pop(TOKEN_URL, "") or None
+    encodes = unread.pop(_URLENCODE, "").strip().lower()
+    if encodes not in ("", "true", "false"):
+        raise ConfigError(f"{_URLENCODE} has to be true or false", _URLENCODE)
     if mechanism == BEARER:
-        return _read_bearer(unread, options, url)
+        return replace(_read_bearer(unread, options, url), encodes_credentials=encodes == "true")
     if mechanism == KERBEROS:
         if "username" in options:
             raise ConfigError("a username needs sasl.mechanism=PLAIN or SCRAM; the default is GSSAPI", "sasl.mechanism")

@@ -112,6 +112,7 @@ class TokenKeys:
             with suppress(Exception):
                 if isinstance(each, dict) and each.get("use", "sig") == "sig":
                     keys.append(jwt.PyJWK(each))
-        if not keys:
-            raise ValueError("none of the keys can be used")
+        # A key that the set no longer has is revoked, whatever else the set has.
         self._keys = keys
+        if not keys:
+            raise ValueError("the set has no usable key, so all tokens are refused")

@@ -97,6 +97,9 @@ def test_signed_tokens(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None
             server.keys.append(public_key("two"))
             while await user_of(services, token(key="two")) != "User:alice":
                 pass
+            server.keys.clear()
+            while await user_of(services, token()) != "invalid_token":
+                await user_of(services, token(key="unknown", signer="two"))
 
     with TokenServer() as server, caplog.at_level(logging.DEBUG):
         run(test(f"{server.url}/keys", server))

@@ -12,7 +12,7 @@ from corral.kafka.log.checkpoints import MetaProperties
 from corral.kafka.metadata.topic_configs import TopicConfigs
 from corral.kafka.server.config import ConfigError, Reading, read
 from corral.node.record import QuorumRecord
-from corral.node.startup import open_storage
+from corral.node.startup import read_storage
 from corral.ops.cluster.remote_files import plan_files
 from corral.system.disk.filesystem import REAL
 from corral.system.errors import StorageError
@@ -61,7 +61,9 @@ def read_text(directory: Path, *texts: str) -> Reading:
 
 def voters_at_start(directory: Path, *texts: str) -> QuorumRecord:
     config = read_text(directory, *texts).config
-    return open_storage(config, config.node, REAL).member.record
+    storage = read_storage(config, config.node)
+    storage.record_voters(REAL)
+    return storage.member.record
 
 
 @pytest.mark.parametrize(("text", "roles"), [(SERVER, (1, 1)), (CONTROLLER, (0, 1)), (BROKER, (1, 0))])
@@ -119,6 +121,16 @@ def test_settings_without_effect_are_named(tmp_path: Path) -> None:
 @pytest.mark.parametrize("servers", ["a:9093,b:9093", "controllers:9093", "localhost:9094"])
 def test_a_controller_does_not_guess_that_it_is_alone(tmp_path: Path, servers: str) -> None:
     assert voters_at_start(tmp_path, CONTROLLER, f"controller.quorum.bootstrap.servers={servers}").voters == {}
+
+
+def test_keys_of_charts_and_images_are_warnings(tmp_path: Path) -> None:
+    keys = "logs.dir log.retention.check.intervals.ms zookeeper.ssl.hostnameVerification ssl.key.credentials"
+    config, warnings = read_text(tmp_path, SERVER, *(f"{key}=1" for key in keys.split()))
+    assert {warning.split(": ")[1].split()[0] for warning in warnings} == set(keys.split())
+    assert list(config.storage.directories) == [tmp_path / "data"]
+    (tmp_path / "typo").write_text(f"{SERVER}logs.dir={tmp_path}")
+    with pytest.raises(ConfigError, match=r"refused without log\.dirs"):
+        read(tmp_path / "typo")
 
 
 def test_a_static_quorum_becomes_dynamic_and_stays_so(tmp_path: Path) -> None:

@@ -21,9 +21,15 @@ from corral.system.settings.errors import ConfigError
 @click.option("--dry-run", is_flag=True, help="Only report. This also works while the cluster runs.")
 @click.option("--accept-omissions", is_flag=True, help="Go on although something is not carried over.")
 @click.option("--no-probe", is_flag=True, help="Do not connect to the other controllers to see that they are stopped.")
+@click.option("--if-needed", is_flag=True, help="Skip a node with empty or only formatted directories.")
 @override_options
 def takeover(
-    properties: tuple[Path, ...], dry_run: bool, accept_omissions: bool, no_probe: bool, **overrides: Any
+    properties: tuple[Path, ...],
+    dry_run: bool,
+    accept_omissions: bool,
+    no_probe: bool,
+    if_needed: bool,
+    **overrides: Any,
 ) -> None:
     """Take over the data of a stopped KRaft cluster of Apache Kafka in place.
 
@@ -33,4 +39,4 @@ def takeover(
     """
     nodes = [BrokerArguments(path, **overrides) for path in properties]
     with report_errors(StorageError, ConfigError, OSError):
-        take_over(TERMINAL, nodes, Options(dry_run, accept_omissions, probes=not no_probe))
+        take_over(TERMINAL, nodes, Options(dry_run, accept_omissions, probes=not no_probe, only_if_needed=if_needed))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
@@ -13,8 +14,17 @@ from corral.kafka.kraft.importing import finish_takeover, was_taken_over
 from corral.kafka.kraft.takeover import Takeover
 from corral.kafka.log.checkpoints import META_PROPERTIES, MetaProperties
 from corral.kafka.metadata.registration import random_id
-from corral.kafka.metadata.znodes import CLUSTER_ID, decode_cluster_id, encode_cluster_id, known_broker_path, uuid_text
+from corral.kafka.metadata.znodes import (
+    CLUSTER_ID,
+    decode_cluster_id,
+    encode_cluster_id,
+    generation_path,
+    known_broker_path,
+    uuid_text,
+)
+from corral.node.dialing import Dialer
 from corral.node.record import make_directory
+from corral.node.startup import OWN_VOLUME
 from corral.node.voters import voters_in
 from corral.system.disk.filesystem import replace_file
 from corral.system.errors import DiskError
@@ -24,14 +34,37 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from corral.client import Client
+    from corral.kafka.server.config.node import NodeSettings
     from corral.node.quorum_client import QuorumClient
     from corral.node.startup import NodeStorage
     from corral.system.host import Machine
 
+log = logging.getLogger(__name__)
+
 _RETRY_S: Final = 0.05
+_CHECK_S: Final = 1.0
+"""Short, because empty voters wait only a few seconds for this one. Each later connection checks the id, too."""
 
 
-async def join_cluster(quorum: QuorumClient, storage: NodeStorage, machine: Machine) -> None:
+async def check_changed_controllers(node: NodeSettings, storage: NodeStorage, machine: Machine) -> None:
+    """Before other voters are recorded, ask them for their cluster. Raises IdentityError if it is another one."""
+    if storage.member is None or storage.cluster_id is None or storage.stored_record in (None, storage.member.record):
+        return
+    others = [address for address in node.controllers if address != node.own_address]
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_CHECK_S):
+            statuses = await Dialer(node, None, machine, node.node_id).statuses(others)
+        for status in statuses:
+            if status.leader_id is not None and status.cluster_id not in (None, storage.cluster_id):
+                raise IdentityError(
+                    f"{node.metadata_directory} belongs to cluster {storage.cluster_id}, but controller"
+                    f" {status.node_id} to cluster {status.cluster_id}. Nothing was changed. {OWN_VOLUME}. If new"
+                    " voters have begun that cluster by mistake, stop them, move their directories away, and start"
+                    " this node first"
+                )
+
+
+async def join_cluster(quorum: QuorumClient, storage: NodeStorage, machine: Machine, *, accepts_loss: bool) -> None:
     """Learn the id of the cluster. A controller creates it if it is missing, and a broker waits for that.
 
     From then on the node connects to no other cluster, and Apache Kafka cannot start on its directories.
@@ -39,7 +72,9 @@ async def join_cluster(quorum: QuorumClient, storage: NodeStorage, machine: Mach
     Raises IdentityError if the node belongs to another cluster, or the controllers have lost their metadata.
     """
     zookeeper = quorum.zookeeper
-    await finish_takeover(zookeeper, storage.takeover)
+    if storage.member is not None and not storage.member.has_kraft_metadata:
+        await _wait_for_import(quorum)
+    await finish_takeover(zookeeper, storage.takeover, has_partitions=storage.has_run, accepts_loss=accepts_loss)
     while True:
         with suppress(ConnectionLoss, SessionExpired, TransactionError):
             try:
@@ -61,7 +96,7 @@ async def join_cluster(quorum: QuorumClient, storage: NodeStorage, machine: Mach
         )
     quorum.dialer.cluster_id, quorum.dialer.created_ms = cluster_id, lambda: stored.stat.ctime
     if storage.broker_id is not None:
-        await _make_known(zookeeper, storage.broker_id, has_run=storage.has_run)
+        await _make_known(zookeeper, storage.broker_id, has_run=storage.has_run, has_joined=storage.has_joined)
     if storage.member is not None:
         write_identity(storage.directories[0], storage.member.node_id, cluster_id, machine)
         _fence_controller(storage.member.node_id, voters, storage.directories[0], machine)
@@ -69,6 +104,19 @@ async def join_cluster(quorum: QuorumClient, storage: NodeStorage, machine: Mach
         # The broker goes on without a directory whose disk has failed.
         with suppress(DiskError):
             _fence(directory, machine)
+
+
+async def _wait_for_import(quorum: QuorumClient) -> None:
+    """A controller on a new disk leaves the beginning of the cluster to those that have Apache's metadata."""
+    is_expected = False
+    while True:
+        with suppress(ConnectionLoss, SessionExpired):
+            if await quorum.zookeeper.exists(CLUSTER_ID) or not (is_expected or await quorum.expects_import()):
+                return
+            if not is_expected:
+                log.info("takeover: waiting for a majority of the voters to import KRaft's metadata")
+            is_expected = True
+        await asyncio.sleep(_RETRY_S)
 
 
 def _fence_controller(node_id: int, voters: Container[int], directory: Path, machine: Machine) -> None:
@@ -89,13 +137,15 @@ def _fence(directory: Path, machine: Machine, *, is_fenced: bool = True) -> None
         replace_file(path, replace(identity, is_fenced=is_fenced).encode(), machine.filesystem)
 
 
-async def _make_known(zookeeper: Client, broker_id: int, *, has_run: bool) -> None:
+async def _make_known(zookeeper: Client, broker_id: int, *, has_run: bool, has_joined: bool) -> None:
     """Raises IdentityError if the controllers have begun again with the same cluster id, as start scripts let them."""
     path = known_broker_path(broker_id)
     while True:
         with suppress(ConnectionLoss, SessionExpired):
             await zookeeper.sync(path)
-            if has_run and not (await zookeeper.exists(path) or await was_taken_over(zookeeper)):
+            # A broker that was unregistered keeps its generation.
+            is_known = await zookeeper.exists(path) or await zookeeper.exists(generation_path(broker_id))
+            if has_run and not is_known and (has_joined or not await was_taken_over(zookeeper)):
                 raise IdentityError(
                     f"log.dirs has partitions, but the controllers have never seen broker {broker_id}, so they lack its"
                     " topics, users and ACLs. Is their metadata.log.dir right, and its disk mounted? If the metadata is"

@@ -33,6 +33,8 @@ class MemberSettings:
     """Where a member without data looks for its quorum."""
     has_lost_data: bool
     """Whether the node's partitions prove that its cluster has run."""
+    has_kraft_metadata: bool = False
+    """Whether the node has a copy of Apache's metadata that is not imported yet."""
     fetch_timeout_ms: int
     secured: BrokerConfig | None = field(repr=False)
     """The node's configuration if there is TLS, SASL or an authorizer to apply."""

@@ -8,9 +8,9 @@ import logging
 from typing import TYPE_CHECKING, Final
 
 from corral import client
-from corral.node.cluster_identity import join_cluster
+from corral.node.cluster_identity import check_changed_controllers, join_cluster
 from corral.node.quorum_client import QuorumClient
-from corral.node.startup import open_storage
+from corral.node.startup import read_storage
 from corral.services import Services
 from corral.system.errors import StorageError
 from corral.system.host import Machine
@@ -49,9 +49,11 @@ class Node(Services):
 
     async def start(self) -> None:
         """Return once the node serves. Raises StorageError, OSError, ConfigError, AuthFailedError, MembershipError."""
-        self._storage = open_storage(self.config, self.settings, self._host.filesystem, accepts_loss=self._accepts_loss)
+        self._storage = read_storage(self.config, self.settings, accepts_loss=self._accepts_loss)
         self.quorum = self._quorum = QuorumClient.of_node(self.config, self._storage.cluster_id, self._host)
         if self._storage.member is not None:
+            await check_changed_controllers(self.settings, self._storage, self._host)
+            self._storage.record_voters(self._host.filesystem)
             self.member = self._make_member(self._storage.member)
             await self.member.start()
             self._tasks.append(asyncio.create_task(self._end_with(self.member)))
@@ -82,6 +84,10 @@ class Node(Services):
 
     def _make_member(self, settings: MemberSettings) -> Program:
         # Imported here because each process needs only one of them.
+        if self._storage.refusal is not None:
+            from corral.node.witness import Witness
+
+            return Witness(settings, self._host)
         if self._runs_broker and self._is_real:
             from corral.node.member_process import MemberProcess
 
@@ -101,6 +107,8 @@ class Node(Services):
 
         Later, only the broker decides on a combined node, because clients can use it without this controller.
         """
+        if self._storage.refusal is not None:
+            return ["controller.quorum.voters is refused; see the log"]
         problems = await port.broker_problems() if self.settings.is_broker else []
         if problems or (self.settings.is_broker and self._has_been_in_quorum):
             return problems
@@ -119,13 +127,16 @@ class Node(Services):
     async def connect(self) -> client.Client:
         """Wait for the quorum, and join its cluster."""
         node, quorum = self.settings, self._quorum
+        while self._storage.refusal is not None:
+            log.error("%s. This node runs only to keep the new voters from beginning a cluster", self._storage.refusal)
+            await asyncio.sleep(_WARNING_INTERVAL_S)
         while self._client is None:
             try:
                 self._client = await quorum.connect(_WARNING_INTERVAL_S, heartbeat=self._is_real)
             except client.ConnectionLoss as error:
                 log.warning("node %d waits for a majority of the controllers: %s", node.node_id, error)
         self._tasks.append(asyncio.create_task(quorum.follow_voters()))
-        await join_cluster(quorum, self._storage, self._host)
+        await join_cluster(quorum, self._storage, self._host, accepts_loss=self._accepts_loss)
         if node.is_controller:
             self._tasks.append(asyncio.create_task(quorum.register_voter(node)))
         return self._client

@@ -123,6 +123,10 @@ class QuorumClient:
         """Whether some controller has a cluster id."""
         return any(status.cluster_id for status in await self.dialer.statuses(self._addresses))
 
+    async def expects_import(self) -> bool:
+        """Whether some controller has metadata of Apache Kafka to import."""
+        return any(status.has_kraft_metadata for status in await self.dialer.statuses(self._addresses))
+
     async def _leader(self) -> MemberStatus:
         tasks = [asyncio.create_task(self._ask(address)) for address in self._addresses]
         try:

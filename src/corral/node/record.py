@@ -27,6 +27,8 @@ class QuorumRecord:
     is_dynamic: bool = True
     znodes: Mapping[str, str] = field(default_factory=dict, repr=False)
     """What a new cluster begins with: the SCRAM users of ``corral format``."""
+    alone_in_epoch: int | None = None
+    """The last epoch in which this controller was the only static voter."""
 
     @classmethod
     def read(cls, directory: Path) -> QuorumRecord | None:
@@ -36,7 +38,8 @@ class QuorumRecord:
             stored = json.loads(path.read_bytes())
             if stored["version"] != _VERSION:
                 raise StorageError(f"version {stored['version']} is unknown; a newer Corral has written it", path)
-            return cls(decode_voters(stored["voters"]), bool(stored["dynamic"]), dict(stored["znodes"]))
+            voters = decode_voters(stored["voters"])
+            return cls(voters, bool(stored["dynamic"]), dict(stored["znodes"]), stored.get("alone_in_epoch"))
         except FileNotFoundError:
             return None
         except OSError as error:
@@ -51,6 +54,7 @@ class QuorumRecord:
             "voters": encode_voters(self.voters),
             "dynamic": self.is_dynamic,
             "znodes": self.znodes,
+            "alone_in_epoch": self.alone_in_epoch,
         }
         make_directory(directory, filesystem)
         replace_file(directory / _FILE, json.dumps(stored, indent=2).encode(), filesystem, mode=0o600)

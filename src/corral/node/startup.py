@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-from typing import TYPE_CHECKING, NamedTuple
+import logging
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.kraft.guard import check_taken_over
 from corral.kafka.log.checkpoints import read_identities
@@ -12,8 +12,8 @@ from corral.kafka.security.acl_store import znode_path
 from corral.kafka.security.acls import CLUSTER_PATTERNS
 from corral.node.member_settings import MemberSettings
 from corral.node.record import QuorumRecord
+from corral.node.voter_list import ChangedVotersError, choose_record
 from corral.system.errors import StorageError
-from corral.system.net.address import Address
 from corral.zookeeper.storage.files import CURRENT_EPOCH, VERSION_DIRECTORY
 
 if TYPE_CHECKING:
@@ -24,6 +24,10 @@ if TYPE_CHECKING:
     from corral.kafka.server.config import BrokerConfig
     from corral.kafka.server.config.node import NodeSettings
     from corral.system.disk.filesystem import FileSystem
+
+log = logging.getLogger(__name__)
+
+OWN_VOLUME: Final = "Give the node its own volume, or an empty one if other nodes have the data"
 
 
 class NodeStorage(NamedTuple):
@@ -41,6 +45,18 @@ class NodeStorage(NamedTuple):
     """None on a node that is only a controller."""
     has_run: bool
     """Whether partitions prove that the controllers must know this broker."""
+    has_joined: bool
+    """Whether the node has been in a cluster of Corral's."""
+    stored_record: QuorumRecord | None = None
+    """As it is on the disk. The member has the one to start with."""
+    refusal: ChangedVotersError | None = None
+    """Set if the controller may only be a :class:`corral.node.witness.Witness`."""
+
+    def record_voters(self, filesystem: FileSystem) -> None:
+        """Write ``quorum.json`` if it changes. Raises StorageError."""
+        member = self.member
+        if member is not None and member.record.voters and member.record != self.stored_record and not self.refusal:
+            member.record.write(member.directory, filesystem)
 
 
 def directories_of(config: BrokerConfig, node: NodeSettings) -> tuple[Path, ...]:
@@ -48,10 +64,8 @@ def directories_of(config: BrokerConfig, node: NodeSettings) -> tuple[Path, ...]
     return tuple(dict.fromkeys((node.metadata_directory, *(config.storage.directories if node.is_broker else ()))))
 
 
-def open_storage(
-    config: BrokerConfig, node: NodeSettings, filesystem: FileSystem, *, accepts_loss: bool = False
-) -> NodeStorage:
-    """Check the directories, and record the voters. Raises StorageError; then nothing has changed.
+def read_storage(config: BrokerConfig, node: NodeSettings, *, accepts_loss: bool = False) -> NodeStorage:
+    """Check the directories, and change nothing. Raises StorageError.
 
     With ``accepts_loss``, partitions without metadata do not keep the controller from beginning a new cluster.
     """
@@ -62,17 +76,28 @@ def open_storage(
     directories = directories_of(config, node)
     cluster_id = stored_cluster_id(node.node_id, directories) or config.cluster_id
     has_run = not accepts_loss and any(map(has_partitions, directories))
+    has_joined = any(identity and identity.is_fenced for identity in read_identities(directories))
     if not node.is_controller:
-        return NodeStorage(cluster_id, None, takeover, directories, node.node_id, has_run)
+        return NodeStorage(cluster_id, None, takeover, directories, node.node_id, has_run, has_joined)
     directory = node.metadata_directory / QUORUM_DATA
     stored = QuorumRecord.read(directory)
-    record = _choose_record(node, stored, takeover)
-    has_data = (directory / VERSION_DIRECTORY / CURRENT_EPOCH).exists()
+    epoch, refusal = _stored_epoch(directory), None
+    try:
+        record = choose_record(node, stored, takeover, epoch)
+    except ChangedVotersError as error:
+        if not error.has_new_majority:
+            raise
+        record, refusal = error.stored, error
+    if record.is_dynamic and node.voters:
+        log.warning("controller.quorum.voters only says where to find the controllers, because the voters are dynamic")
+    has_data = epoch is not None
     if has_data and stored is None:
         raise StorageError(
             "quorum.json is missing; restore it, or remove this directory if others have the metadata", directory
         )
-    has_lost_data = has_run and not (has_data or takeover)
+    has_kraft_metadata = takeover is not None and not takeover.is_only_formatted
+    others_may_import = takeover is not None and not has_joined and not node.is_only_controller
+    has_lost_data = has_run and not (has_data or has_kraft_metadata or others_may_import)
     if has_lost_data and node.is_only_controller and record.voters.keys() <= {node.node_id}:
         raise StorageError(
             "log.dirs has partitions, but the only controller has no metadata. Is metadata.log.dir right, and its disk"
@@ -80,8 +105,6 @@ def open_storage(
             " `corral recover --new-cluster` creates the topics again",
             directory,
         )
-    if record != stored and record.voters:
-        record.write(directory, filesystem)
     is_secured = config.authorizer.authorizer_class_name or any(each.tls or each.mechanisms for each in node.listeners)
     member = MemberSettings(
         node_id=node.node_id,
@@ -94,10 +117,12 @@ def open_storage(
         listens_at=tuple(each.address for each in node.listeners if each.address is not None),
         controllers=node.controllers,
         has_lost_data=has_lost_data,
+        has_kraft_metadata=has_kraft_metadata,
         fetch_timeout_ms=node.fetch_timeout_ms,
         secured=config if is_secured else None,
     )
-    return NodeStorage(cluster_id, member, takeover, directories, node.node_id if node.is_broker else None, has_run)
+    broker_id = node.node_id if node.is_broker else None
+    return NodeStorage(cluster_id, member, takeover, directories, broker_id, has_run, has_joined, stored, refusal)
 
 
 def _cluster_acls(takeover: Takeover) -> dict[str, str]:
@@ -114,28 +139,26 @@ def stored_cluster_id(node_id: int, directories: Sequence[Path]) -> str | None:
             continue
         if identity.broker_id not in (None, node_id):
             raise StorageError(
-                f"the directory belongs to node {identity.broker_id}, but node.id is {node_id}", directory
+                f"the directory belongs to node {identity.broker_id}, but node.id is {node_id}. {OWN_VOLUME}", directory
             )
         cluster_id = cluster_id or identity.cluster_id
         if identity.cluster_id not in (None, cluster_id):
             raise StorageError(
-                f"the directory belongs to cluster {identity.cluster_id}, others to {cluster_id}", directory
+                f"the directory belongs to cluster {identity.cluster_id}, others to {cluster_id}. {OWN_VOLUME}",
+                directory,
             )
     return cluster_id
 
 
-def _choose_record(node: NodeSettings, stored: QuorumRecord | None, takeover: Takeover | None) -> QuorumRecord:
-    """As in Kafka, a dynamic quorum stays dynamic, and a static one becomes dynamic when the file drops its voters."""
-    if stored is not None and stored.is_dynamic and stored.voters:
-        return stored
-    record = stored or QuorumRecord()
-    if node.voters:
-        return replace(record, voters=node.voters, is_dynamic=False)
-    if stored is not None:
-        return replace(stored, is_dynamic=True)
-    if takeover is not None:
-        return QuorumRecord({node_id: Address(host, port) for node_id, host, port in takeover.voters})
-    return QuorumRecord({node.node_id: node.own_address} if node.names_only_itself else {})
+def _stored_epoch(directory: Path) -> int | None:
+    """The last epoch in which the controller has led or followed; None if it has no data."""
+    try:
+        return int((directory / VERSION_DIRECTORY / CURRENT_EPOCH).read_bytes())
+    except FileNotFoundError:
+        return None
+    except (OSError, ValueError):
+        # The member reports the damage.
+        return -1
 
 
 def has_partitions(directory: Path) -> bool:

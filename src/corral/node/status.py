@@ -32,6 +32,8 @@ class MemberStatus(NamedTuple):
     """On the leader, the last zxid that each connected controller has acknowledged."""
     has_cluster_acls: bool = False
     """Whether ``allow.everyone.if.no.acl.found`` does not open the controller listeners."""
+    has_kraft_metadata: bool = False
+    """Whether it has started with metadata to import, so that empty voters must not begin the cluster."""
 
     def quorum_state(self) -> QuorumState:
         """Call it only on the status of the leader."""

@@ -7,15 +7,24 @@ import os
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.kraft.conversion import BROKER_RESOURCE, Conversion, broker_entity, convert
+from corral.kafka.kraft.guard import was_used
 from corral.kafka.kraft.metadata_log import read_metadata_log
+from corral.kafka.kraft.summary import CopySummary
 from corral.kafka.kraft.takeover import TAKEOVER_FILE, ZNODES_FILE, Takeover, file_sizes, stored_partitions
-from corral.kafka.log.checkpoints import META_PROPERTIES, PARTITION_METADATA, MetaProperties, read_topic_id
+from corral.kafka.log.checkpoints import (
+    META_PROPERTIES,
+    PARTITION_METADATA,
+    MetaProperties,
+    read_identities,
+    read_topic_id,
+)
 from corral.kafka.log.dirs.directory import KRAFT_METADATA, LOCK_FILE, QUORUM_DATA
 from corral.kafka.server.dynamic_configs import is_harmful_to_ignore, keys_without_effect
 from corral.node.dialing import Dialer
-from corral.node.startup import directories_of
+from corral.node.startup import directories_of, stored_cluster_id
 from corral.ops.doctor.machine import is_locked
 from corral.ops.errors import OpsError
+from corral.ops.takeover_settings import compare_settings
 from corral.system.host import Machine
 from corral.system.net.address import Address
 from corral.system.net.dialing import dial
@@ -41,6 +50,8 @@ class Options(NamedTuple):
     accepts_omissions: bool = False
     probes: bool = True
     """Whether to connect to the controllers' addresses, to see that they are stopped."""
+    only_if_needed: bool = False
+    """Whether directories on which Apache Kafka has never run are no error."""
 
 
 class _Plan(NamedTuple):
@@ -51,16 +62,20 @@ class _Plan(NamedTuple):
 def take_over(reporter: Reporter, nodes: Sequence[BrokerArguments], options: Options) -> None:
     """Check all given nodes, and then write their files. Raises OpsError, StorageError."""
     plans = []
-    for args in nodes:
-        config = args.read().config
+    configs = [args.read().config for args in nodes]
+    for args, config in zip(nodes, configs, strict=True):
         if config.node is None:
             raise OpsError(f"{args.properties} is not the file of a KRaft node: it has no process.roles")
-        if (plan := _plan(reporter, config, config.node, options)) is not None:
+        if (plan := _plan(reporter, config, config.node, configs, options)) is not None:
             plans.append(plan)
     if len({plan.takeover.cluster_id for plan in plans}) > 1:
         raise OpsError("the nodes belong to different clusters. Nothing was changed")
+    _compare_copies(plans)
     if any(plan.conversion.blockers for plan in plans):
         raise OpsError("the cluster cannot be taken over as it is: see the lines with 'refused'. Nothing was changed")
+    if not plans:
+        reporter.info("There is nothing to take over. Nothing was changed.")
+        return
     if options.is_dry_run:
         reporter.info("This was a dry run. Nothing was changed.")
         return
@@ -72,12 +87,16 @@ def take_over(reporter: Reporter, nodes: Sequence[BrokerArguments], options: Opt
     reporter.info("Done. When this has run on all nodes, start each with `corral broker` and the same file.")
 
 
-def _plan(reporter: Reporter, config: BrokerConfig, node: NodeSettings, options: Options) -> _Plan | None:
-    """Read one node, and report. None if its takeover is already complete."""
+def _plan(
+    reporter: Reporter, config: BrokerConfig, node: NodeSettings, given: Sequence[BrokerConfig], options: Options
+) -> _Plan | None:
+    """Read one node, and report. None if it needs no takeover."""
     directory = node.metadata_directory
     directories = directories_of(config, node)
     if not _needs_takeover(node):
         reporter.info(f"Node {node.node_id} is already taken over.")
+        return None
+    if not _has_data_of_kafka(reporter, node, directories, options):
         return None
     cluster_id = _cluster_id(node, directories)
     locked = next((each for each in directories if is_locked(each / LOCK_FILE)), None)
@@ -107,12 +126,46 @@ def _plan(reporter: Reporter, config: BrokerConfig, node: NodeSettings, options:
         conversion.notes.append(
             f"the metadata log ends with an incomplete batch of {log.torn_bytes} bytes. It is ignored"
         )
+    compare_settings(conversion, config, given, log.image)
     if node.is_broker:
         _check_settings(conversion, config, node, log.image)
         _check_logs(conversion, config, node, log.image)
     takeover = Takeover(directory, cluster_id, node.node_id, voters, log.end, sizes)
     _report(reporter, takeover, log.image, conversion)
     return _Plan(takeover, conversion)
+
+
+def _has_data_of_kafka(reporter: Reporter, node: NodeSettings, directories: Sequence[Path], options: Options) -> bool:
+    """Raises OpsError for new directories, unless they are expected: the volume may be the wrong one."""
+    identities = dict(zip(directories, read_identities(directories), strict=True))
+    served = [path for path, each in identities.items() if each and each.is_fenced]
+    if any(path.exists() and was_used(path) for path in directories if path not in served):
+        return True
+    stored_cluster_id(node.node_id, directories)
+    if any((path / KRAFT_METADATA).exists() for path in served):
+        return True
+    if served or (node.metadata_directory / QUORUM_DATA).exists():
+        reporter.info(f"Node {node.node_id} has Corral's own data.")
+    elif options.only_if_needed:
+        reporter.info(f"Node {node.node_id} has new directories.")
+    else:
+        raise OpsError(
+            f"Apache Kafka has never run on {node.metadata_directory}: it is empty, or only formatted. Is this the"
+            " node's file and disk? A node on a new disk needs no takeover; --if-needed skips it. Nothing was changed"
+        )
+    return False
+
+
+def _compare_copies(plans: Sequence[_Plan]) -> None:
+    """Raises OpsError if a node knows more than all its voters. The first start checks that too."""
+    copies = {takeover.node_id: CopySummary.of(takeover.end, conversion.znodes) for takeover, conversion in plans}
+    for takeover, _ in plans:
+        voters = [node_id for node_id, _, _ in takeover.voters]
+        if voters and all(each in copies and copies[each].lacks(copies[takeover.node_id]) for each in voters):
+            raise OpsError(
+                f"node {takeover.node_id} has topics, configs, users or ACLs that the voters {voters} lack. Give the"
+                " controllers their own volumes. Nothing was changed"
+            )
 
 
 def _needs_takeover(node: NodeSettings) -> bool:

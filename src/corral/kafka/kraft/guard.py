@@ -65,11 +65,13 @@ def _without_command(
         for directory, identity in zip(directories, identities, strict=True)
         # `corral recover --new-cluster` leaves the metadata log, but writes another meta.properties.
         if (os.path.exists(directory / KRAFT_METADATA) if identity is None else identity.is_kraft)  # noqa: PTH110
+        # Corral has served these logs, and the directory with the record of the takeover is lost.
+        and not (identity and identity.is_fenced and not os.path.exists(directory / KRAFT_METADATA))  # noqa: PTH110
     ]
     if not of_kraft:
         return None
     identity = identities[0]
-    if identity is None or identity.broker_id is None or identity.cluster_id is None or any(map(_was_used, of_kraft)):
+    if identity is None or identity.broker_id is None or identity.cluster_id is None or any(map(was_used, of_kraft)):
         raise StorageError(
             f"this is the data of a KRaft cluster. Stop the cluster, and run {COMMAND} on each node to take it over "
             "in place; --dry-run shows what would be carried over. Nothing was changed",
@@ -91,8 +93,8 @@ def _without_command(
     )
 
 
-def _was_used(directory: Path) -> bool:
-    """Formatting writes no log, and no snapshot but the one with offset 0."""
+def was_used(directory: Path) -> bool:
+    """Whether a node has run on a directory. Formatting writes no log, and no snapshot but the one with offset 0."""
     for name, size in file_sizes(directory).items():
         if size and (name.endswith(".log") or not name.startswith(("0" * 20, BOOTSTRAP_CHECKPOINT))):
             return True

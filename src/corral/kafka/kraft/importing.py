@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from corral.client import ConnectionLoss, NodeExistsError, NoNodeError, SessionExpired, TransactionError
+from corral.kafka.kraft.summary import CopySummary
 from corral.kafka.kraft.takeover import LogPosition
 from corral.kafka.metadata.znodes import CLUSTER_ID, decode_cluster_id, encode_cluster_id
 from corral.kafka.protocol.limits import ZNODE_BYTES_MAX
@@ -37,8 +38,12 @@ _ZNODE_OVERHEAD_BYTES: Final = 1000
 _TRANSACTION_BYTES: Final = ZNODE_BYTES_MAX // 4
 
 
-async def finish_takeover(zookeeper: Client, takeover: Takeover | None) -> None:
+async def finish_takeover(
+    zookeeper: Client, takeover: Takeover | None, *, has_partitions: bool = False, accepts_loss: bool = False
+) -> None:
     """Return when the cluster has its metadata. A node without KRaft's data only waits for an import under way.
+
+    With ``accepts_loss``, the cluster may lack a part of this node's copy.
 
     Raises StorageError if the cluster is not the one that was taken over; KeeperError.
     """
@@ -46,6 +51,8 @@ async def finish_takeover(zookeeper: Client, takeover: Takeover | None) -> None:
     while True:
         try:
             awaited = await _advance(zookeeper, takeover)
+            if awaited is None and takeover is not None and not accepts_loss:
+                await _check_import(zookeeper, takeover, has_partitions=has_partitions)
         except (ConnectionLoss, SessionExpired):
             await zookeeper.connected()
             continue
@@ -60,8 +67,30 @@ async def finish_takeover(zookeeper: Client, takeover: Takeover | None) -> None:
 
 
 async def was_taken_over(zookeeper: Client) -> bool:
-    """Whether the cluster's metadata continues that of KRaft."""
-    return await zookeeper.exists(_DONE) is not None
+    """Whether the cluster has begun with topics of KRaft. Older versions have stored no summary."""
+    try:
+        summary = (await zookeeper.get(_DONE)).data
+    except NoNodeError:
+        return False
+    return not summary or CopySummary.decode(summary).has_topics
+
+
+async def _check_import(zookeeper: Client, takeover: Takeover, *, has_partitions: bool) -> None:
+    """Raises StorageError if the voters have imported less than this node knows."""
+    if takeover.is_only_formatted or not (summary := (await zookeeper.get(_DONE)).data):
+        return
+    imported = CopySummary.decode(summary)
+    # A late controller may be a deposed leader with uncommitted records, and it has no logs to lose.
+    if (has_partitions or not imported.has_topics) and imported.lacks(
+        CopySummary.of(takeover.end, takeover.read_znodes())
+    ):
+        raise StorageError(
+            f"the controllers have imported KRaft's metadata up to offset {imported.end.offset}, and lack topics,"
+            f" configs, users or ACLs of this node's copy, which ends at {takeover.end.offset}. Nothing was changed."
+            " Stop all nodes, give the controllers their own volumes, and take those over. To go on with what the"
+            " controllers have, stop the brokers and run `corral recover --new-cluster` for each",
+            takeover.directory,
+        )
 
 
 async def _advance(zookeeper: Client, takeover: Takeover | None) -> str | None:
@@ -91,7 +120,7 @@ async def _check_cluster(zookeeper: Client, takeover: Takeover) -> None:
     cluster_id = decode_cluster_id((await zookeeper.get(CLUSTER_ID)).data)
     if cluster_id != takeover.cluster_id:
         problem = f"this node belongs to cluster {takeover.cluster_id}, but has reached cluster {cluster_id}"
-    elif takeover.initial_znodes is None and not await was_taken_over(zookeeper):
+    elif not takeover.is_only_formatted and not await zookeeper.exists(_DONE):
         problem = "the cluster has started without KRaft's metadata"
     else:
         return
@@ -115,6 +144,8 @@ async def _offer(zookeeper: Client, takeover: Takeover, voters: set[int]) -> str
         node_id, epoch, offset = map(int, name.split("_"))
         if node_id in voters:
             offers[node_id] = LogPosition(epoch, offset)
+    # A voter that was formatted again has lost its records, so it does not help to find the committed ones.
+    offers = {node_id: end for node_id, end in offers.items() if end.offset} or offers
     if 2 * len(offers) <= len(voters):
         return f"a majority of the voters {sorted(voters)} to start with KRaft's data; so far {sorted(offers)} have"
     newest = max(offers, key=offers.__getitem__)
@@ -146,7 +177,7 @@ async def _import(zookeeper: Client, takeover: Takeover) -> None:
     # If the response to an earlier attempt was lost, or another node has made the id, the check finds out.
     with suppress(TransactionError):
         async with zookeeper.transaction() as transaction:
-            transaction.create(_DONE)
+            transaction.create(_DONE, CopySummary.of(takeover.end, znodes).encode())
             transaction.create(CLUSTER_ID, encode_cluster_id(takeover.cluster_id))
     await _check_cluster(zookeeper, takeover)
 

@@ -94,6 +94,11 @@ class Takeover:
         self._remove(ZNODES_FILE)
 
     @property
+    def is_only_formatted(self) -> bool:
+        """Whether the copy has no record. It then says nothing about the cluster: the disk may be a new one."""
+        return not self.end.offset
+
+    @property
     def is_current(self) -> bool:
         """Whether Apache Kafka has not run since. Its metadata may have been deleted. Raises StorageError."""
         return file_sizes(self.directory).items() <= self.file_sizes.items()

@@ -10,6 +10,7 @@ from click.testing import CliRunner
 
 import corral
 from corral.cli.main import corral as command
+from corral.kafka.controller.member import IdentityError
 from corral.kafka.kraft import importing
 from corral.kafka.kraft import records as r
 from corral.kafka.kraft.takeover import TAKEOVER_FILE, ZNODES_FILE, Takeover
@@ -19,10 +20,9 @@ from corral.kafka.protocol.messages import quorum
 from corral.kafka.protocol.messages.security import DescribeUserScramCredentialsRequest
 from corral.node.dialing import Dialer
 from corral.node.member import Member
-from corral.node.startup import open_storage
+from corral.node.startup import read_storage
 from corral.ops.processes.broker_arguments import BrokerArguments
 from corral.ops.processes.broker_services import make_services
-from corral.system.disk.filesystem import REAL
 from corral.system.disk.lock import DirectoryLock
 from corral.system.errors import StorageError
 from corral.system.host import Machine
@@ -190,6 +190,84 @@ def test_a_formatted_node_needs_no_command(tmp_path):
     run(test())
 
 
+def format_again(node, ports):
+    """As ``kafka-storage.sh format`` does on a new disk."""
+    shutil.rmtree(node.logs)
+    write_identity(node.logs, int(node.file.stem))
+    write_snapshot(node.logs, [voters(ports), VERSION], 0, epoch=0)
+
+
+@pytest.mark.parametrize("volume", ["formatted", "old"])
+def test_a_broker_refuses_a_controller_on_a_wrong_volume(tmp_path, volume):
+    ports, records = {1: free_port()}, [*topic("t", (2,)), acl("t")]
+    controller, broker = (
+        Node(tmp_path, 1, "controller", ports, records[:-1]),
+        Node(tmp_path, 2, "broker", ports, records),
+    )
+    (broker.logs / "t-0").mkdir()
+    if volume == "formatted":
+        format_again(controller, ports)
+    before = file_contents(tmp_path)
+    assert "Nothing was changed" in takeover(controller, broker, status=1)
+    assert file_contents(tmp_path) == before
+    takeover("--if-needed", controller)
+    takeover(broker)
+
+    async def refuses(error, reason):
+        before = file_contents(broker.logs)
+        async with controller.running():
+            with pytest.raises(error, match=reason):
+                await broker.running().__aenter__()
+        assert file_contents(broker.logs) == before
+
+    async def serves(*, recovers=False):
+        async with controller.running():
+            if recovers:
+                arguments = ["recover", str(broker.file), "--new-cluster"]
+                assert (await asyncio.to_thread(CliRunner().invoke, command, arguments)).exit_code == 0
+            async with broker.running() as services:
+                await until(lambda: services.broker.metadata.leader("t", 0) == 2)
+
+    run(refuses(StorageError, "give the controllers their own volumes"))
+    if volume == "formatted":
+        shutil.rmtree(controller.logs)
+        takeover(Node(tmp_path, 1, "controller", ports, records))
+    run(serves(recovers=volume == "old"))
+    format_again(controller, ports)
+    run(refuses(IdentityError, "have never seen broker 2"))
+    run(serves(recovers=True))
+
+
+def test_an_init_container_passes_on_every_volume(tmp_path):
+    node = Node(tmp_path)
+    shutil.rmtree(node.logs)
+    assert "--if-needed skips it" in takeover(node, status=1)
+    assert "nothing to take over" in takeover("--if-needed", node)
+    assert not node.logs.exists()
+
+    async def serve():
+        async with node.running() as services, await KafkaConnection.open(services) as client:
+            await client.create_topic("t")
+
+    run(serve())
+    before = file_contents(node.logs)
+    assert "has Corral's own data" in takeover("--if-needed", node)
+    assert file_contents(node.logs) == before
+
+
+def test_settings_of_controllers_are_not_dropped_in_silence(tmp_path):
+    ports, records = {1: free_port()}, [config(4, "", "min.insync.replicas", "2")]
+    lines = ["delete.topic.enable=false", "num.partitions=4", "broker.session.timeout.ms=30000"]
+    more = "\n".join((*lines, "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"))
+    controller = Node(tmp_path, 1, "controller", ports, records, f"{more}\nmin.insync.replicas=3")
+    broker = Node(tmp_path, 2, "broker", ports, records, "unclean.leader.election.enable=true")
+    alone, together = takeover(controller, status=1), takeover(controller, broker, status=1)
+    assert all(f"not carried over: {line}" in output for line in lines for output in (alone, together))
+    assert "not carried over: this controller's authorization" in together
+    assert "not carried over: the controllers' value of unclean.leader.election.enable" in together
+    takeover(controller, Node(tmp_path, 2, "broker", ports, records, more))
+
+
 def test_voters_are_reached_at_the_first_controller_listener(tmp_path):
     ports = {1: free_port()}
     record = voters(ports)
@@ -211,7 +289,7 @@ def test_the_acls_of_the_cluster_apply_before_they_are_imported(tmp_path):
         async with alone.running() as services:
             assert services.broker.member.cluster_id == CLUSTER_ID
         config = BrokerArguments(waiting.file).read().config
-        member = Member(open_storage(config, config.node, REAL).member)
+        member = Member(read_storage(config, config.node).member)
         await member.start()
         try:
             with pytest.raises(RefusedError, match="User:ANONYMOUS lacks ClusterAction"):

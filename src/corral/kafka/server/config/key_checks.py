@@ -24,8 +24,24 @@ EFFECTIVE: Final = frozenset({*SETTING_FIELDS, *TOPIC_DEFAULTS, *SHARED_KEYS})
 """The keys without a listener prefix that take effect."""
 
 _ALL_KEYS: Final = frozenset({*EFFECTIVE, *NO_EFFECT, *IGNORED, *RESTRICTED, *KRAFT, "config.providers"})
-_CLIENT_KEYS: Final = ("sasl.mechanism", "security.protocol")
+_CLIENT_KEYS: Final = ("sasl.mechanism", "sasl.oauthbearer.header.urlencode", "security.protocol")
 """Many files of brokers have these keys of clients, which Kafka ignores too."""
+_OF_IMAGES: Final = {
+    "logs.dir": "Bitnami's chart names the program's own log with it. The data is in log.dirs",
+    "log.retention.check.intervals.ms": "the key is log.retention.check.interval.ms",
+    "zookeeper.ssl.hostnameVerification": "the key is zookeeper.ssl.endpoint.identification.algorithm",
+    "ssl.keystore.filename": "the key is ssl.keystore.location",
+    "ssl.keystore.credentials": "the key is ssl.keystore.password",
+    "ssl.key.credentials": "the key is ssl.key.password",
+    "ssl.truststore.filename": "the key is ssl.truststore.location",
+    "ssl.truststore.credentials": "the key is ssl.truststore.password",
+}
+"""Charts and images write these keys, which only look like misspellings. Kafka ignores them."""
+_NEEDED_BESIDE: Final = {
+    "logs.dir": ("log.dirs", "log.dir"),
+    "ssl.truststore.filename": ("ssl.truststore.location",),
+}
+"""Without the real key these are mistakes: the data would go to a temporary directory, or other CAs be trusted."""
 _JAAS: Final = "sasl.jaas.config"
 _CONTROL_PLANE: Final = "control.plane.listener.name"
 _DEMANDS: Final = frozenset({("ssl.client.auth", "required"), ("allow.everyone.if.no.acl.found", "false")})
@@ -47,6 +63,8 @@ def check_key(key: str, text: str) -> str | None:
         return None if is_default else f"{key} is not supported yet by Corral"
     if key in _CLIENT_KEYS:
         return f"{key} is a setting of clients, and has no effect in a broker"
+    if key in _OF_IMAGES:
+        return f"{key} is ignored, as by Kafka: {_OF_IMAGES[key]}"
     return _check_unknown(key)
 
 
@@ -59,6 +77,8 @@ def check_dependent_key(
     """
     if not text:
         return None
+    if key in _NEEDED_BESIDE and not any(map(config.texts.get, _NEEDED_BESIDE[key])):
+        raise ConfigError(f"{key} is refused without {_NEEDED_BESIDE[key][0]}: {_OF_IMAGES[key]}", key)
     network = config.network
     protocols = {address.listener: network.protocol(address.listener) for address in network.addresses}
     if controllers is not None:

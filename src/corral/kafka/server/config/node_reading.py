@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.server.config.addresses import parse_addresses, parse_protocols
 from corral.kafka.server.config.authentication import read_client_mechanism, read_mechanisms
-from corral.kafka.server.config.known_keys import known_keys
+from corral.kafka.server.config.controller_keys import CONTROLLER_KEYS, value_of
 from corral.kafka.server.config.kraft_keys import without_controller_listeners
 from corral.kafka.server.config.listener_keys import prefix_of, with_own_values
 from corral.kafka.server.config.model import NetworkSettings
@@ -42,15 +42,6 @@ _BROKER_NETWORK: Final = (
     "security.inter.broker.protocol",
     _PROTOCOL_MAP,
 )
-_READ_BY_BROKERS: Final = (
-    "auto.leader.rebalance.enable",
-    "default.replication.factor",
-    "delete.topic.enable",
-    "min.insync.replicas",
-    "num.partitions",
-    "unclean.leader.election.enable",
-)
-"""Kafka's controllers read these keys. In Corral a broker does their work."""
 _CONSOLE_PORT: Final = "console.port"
 
 
@@ -123,7 +114,7 @@ class NodeFile:
             return f"{key} has no effect, because the controllers keep the metadata"
         if self.is_broker:
             return None
-        if key == _CONSOLE_PORT or (key in _READ_BY_BROKERS and text != known_keys()[key].default):
+        if key == _CONSOLE_PORT or (key in CONTROLLER_KEYS and value_of(key, {key: text}) != value_of(key, {})):
             return f"{key} has no effect on a node that is only a controller; set it on the brokers"
         return None
 

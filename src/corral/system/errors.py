@@ -39,6 +39,11 @@ def is_shortage(error: BaseException) -> bool:
     return isinstance(error, (OSError, DiskError)) and error.errno in _SHORTAGES
 
 
+def is_disk_full(error: BaseException) -> bool:
+    """Whether a call failed for lack of space, on the disk or in a quota."""
+    return isinstance(error, (OSError, DiskError)) and error.errno in (errno.ENOSPC, errno.EDQUOT)
+
+
 def as_storage_error(error: StorageError | OSError, path: Path) -> StorageError:
     """The error of a directory's disk, whichever way it was reported."""
     return error if isinstance(error, StorageError) else DiskError("use the disk", error, path)

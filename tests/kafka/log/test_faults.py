@@ -4,6 +4,8 @@ import asyncio
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -143,6 +145,18 @@ def test_a_broker_starts_without_a_disk_that_cannot_be_read(tmp_path: Path, monk
     manager.close()
 
 
+def opened_without_t(*directories: Path) -> LogManager:
+    real = PartitionLog.open
+
+    def refuse_t(directory: Path, *arguments: Any, **options: Any) -> PartitionLog:
+        if directory.name == "t-0":
+            raise StorageError("recovery cannot repair this", directory)
+        return real(directory, *arguments, **options)
+
+    with patch.object(PartitionLog, "open", refuse_t):
+        return opened(*directories)
+
+
 def test_a_log_that_cannot_be_opened_at_the_start_is_looked_for_in_all_directories(tmp_path: Path) -> None:
     manager = opened(tmp_path / "a", tmp_path / "b")
     for topic in ("t", "u"):
@@ -152,7 +166,7 @@ def test_a_log_that_cannot_be_opened_at_the_start_is_looked_for_in_all_directori
     index.unlink()
     with index.with_suffix(".log").open("ab") as file:
         file.write(bytes(100))
-    manager = opened(tmp_path / "a", tmp_path / "b")
+    manager = opened_without_t(tmp_path / "a", tmp_path / "b")
     assert list(dict(manager)) == [("u", 0)]
     filled(manager, "v")
     log = manager.get_or_create("t", 0, TOPIC_ID)
@@ -166,7 +180,7 @@ def test_a_log_that_cannot_be_opened_at_the_start_is_looked_for_in_all_directori
     (tmp_path / "a" / "t-0" / "00000000000000000000.log").write_bytes(batch(b"old") + bytes(100))
     for index in (tmp_path / "a" / "t-0").glob("*.index"):
         index.unlink()
-    manager = opened(tmp_path / "a", tmp_path / "b")
+    manager = opened_without_t(tmp_path / "a", tmp_path / "b")
     assert manager.find("t", 0) is None
     assert manager.get_or_create("t", 0, TOPIC_ID[::-1], is_new=True).end_offset == 0
     manager.close()

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from corral.kafka.log.files import OpenFiles
+from corral.kafka.log.set_aside import SetAside
 from corral.system.disk.filesystem import REAL, FileSystem, remove_if_present
 from corral.system.errors import StorageError
 
@@ -18,6 +19,11 @@ if TYPE_CHECKING:
 
 def _ignore(path: Path, error: StorageError) -> None:
     """The caller of the log gets the error, too."""
+
+
+def _run_at_once(job: Callable[[], None], done: Callable[[], None]) -> None:
+    job()
+    done()
 
 
 @dataclass(slots=True)
@@ -33,6 +39,11 @@ class LogContext:
     """Syncs a log in a thread. Without it, an append that needs a sync waits for it."""
     check_timestamps: Callable[[PartitionLog, Callable[[], None] | None], None] | None = None
     """Reads the unchecked records of a log in a thread, then calls the function. Without it, the caller reads them."""
+    set_aside: SetAside = field(default_factory=SetAside)
+    run_aside: Callable[[Callable[[], None], Callable[[], None]], None] = _run_at_once
+    """Runs a job of a truncation in a thread, then calls the second function."""
+    sync_cut: Callable[[PartitionLog, bool, Callable[[], None]], None] | None = None
+    """Syncs a truncated log in a thread, if asked with its directory's checkpoints. Then calls the function."""
     failed: Callable[[Path, StorageError], None] = _ignore
     """Called with the directory of a log that met an error of its disk."""
     has_flush_ms: bool = False

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 class SyncState:
     """What of a log is on the disk."""
 
-    __slots__ = ("has_names", "recovery_point", "recovery_start")
+    __slots__ = ("has_cut", "has_names", "recovery_point", "recovery_start")
 
     def __init__(self, recovery_point: int, recovery_start: int, *, has_names: bool) -> None:
         self.recovery_point = recovery_point
@@ -33,6 +33,8 @@ class SyncState:
         """
         self.has_names = has_names
         """Whether the names of all files are synced. Otherwise a power failure brings old files back."""
+        self.has_cut = True
+        """Whether the last truncation is synced. Otherwise a power failure can mix old records with new ones."""
 
     def begin(self, log: PartitionLog, segments: Segments, *, is_closing: bool, only_closed: bool) -> Flush:
         """See :meth:`PartitionLog.begin_flush`."""

@@ -20,6 +20,7 @@ from corral.kafka.log.producer_state import transaction_index
 from corral.kafka.log.producer_state.producers import Marker, Producers
 from corral.kafka.log.producer_state.replay import find_snapshots, from_offset, load_producers
 from corral.kafka.log.recovery import checked_times
+from corral.kafka.log.recovery.gaps import KnownDamage
 from corral.kafka.log.recovery.loading import LastStop, LoadedLog, load
 from corral.kafka.log.results import NOTHING, Appended, Origin, Slice
 from corral.kafka.log.segment import UNCHECKED, CheckedTimes, Segment
@@ -68,6 +69,8 @@ class PartitionLog:
         "directory",
         "end_offset",
         "future_segment",
+        "gap_offset",
+        "has_lost_records",
         "high_watermark",
         "is_released",
         "leader_epochs",
@@ -83,7 +86,7 @@ class PartitionLog:
     def __init__(
         self, directory: Path, config: LogConfig, context: LogContext, loaded: LoadedLog, last_stop: LastStop
     ) -> None:
-        is_clean = last_stop.is_clean and loaded.segments[-1].offset_index.has_file
+        is_clean = last_stop.is_clean and loaded.segments[-1].offset_index.has_file and not loaded.has_lost_records
         self.directory = directory
         self.leader_epochs = loaded.epochs
         self.start_offset = loaded.start_offset
@@ -100,6 +103,10 @@ class PartitionLog:
         """The base offset of the last segment for which retention has warned of a timestamp in the future."""
         self.was_missing = False
         """Whether the partition is not new, but its files were not on this broker: perhaps their disk was replaced."""
+        self.has_lost_records = loaded.has_lost_records
+        """Whether opening the log has shown a loss, other than the torn end of a write that was never synced."""
+        self.gap_offset = loaded.gap_offset
+        """The first offset that is missing or damaged, if the log goes on after it."""
         self.is_released = False
         """Whether the log was closed or deleted. Work in the background must not open its files again."""
         self.written_batches = 0
@@ -167,6 +174,11 @@ class PartitionLog:
     def rules(self) -> BatchRules:
         """What the topic demands of a batch."""
         return self._rules
+
+    @property
+    def context(self) -> LogContext:
+        """What the log shares with the others of its broker."""
+        return self._context
 
     @property
     def filesystem(self) -> FileSystem:
@@ -268,8 +280,15 @@ class PartitionLog:
         """Note that a leader epoch begins at the end of the log. Raises StorageError."""
         try:
             self.leader_epochs.assign(epoch, self.end_offset)
+            if self.gap_offset is not None:
+                log.error("%s leads without some records from offset %d on", self.directory, self.gap_offset)
+                self._forget_gap(self.end_offset)
         except StorageError as error:
             raise self.disk_failed(error) from error
+
+    def _forget_gap(self, accepted_end: int) -> None:
+        KnownDamage(accepted_end=accepted_end).save(self.directory, self.filesystem)
+        self.gap_offset = None
 
     def flush_if_due(self) -> None:
         """Sync the log, in a thread if there is one, when ``flush.messages`` demands it. Raises StorageError."""
@@ -481,7 +500,8 @@ class PartitionLog:
     def truncate_to(self, offset: int, reason: str = "the leader's log differs from here on") -> None:
         """Remove everything from an offset on. ``reason`` is for the log line. Raises StorageError.
 
-        A batch with records on both sides goes as a whole, and the log ends where it began.
+        A batch with records on both sides goes as a whole, and the log ends where it began. Replication uses
+        :class:`~corral.kafka.log.truncation.Truncation`, which keeps the records.
         """
         try:
             if offset >= self.end_offset:
@@ -491,15 +511,16 @@ class PartitionLog:
                 self._restart_at(offset, reason)
             else:
                 self._truncate_to(offset, reason)
+            if self.gap_offset is not None and self.end_offset <= self.gap_offset:
+                # Otherwise a power failure could bring the later segments back, without the note of the gap.
+                self.filesystem.sync_directory(self.directory)
+                self._forget_gap(self.end_offset)
         except (StorageError, OSError) as error:
             raise self.disk_failed(error, "truncate the log") from error
 
     def _truncate_to(self, offset: int, reason: str) -> None:
         end = self._segments.truncate(offset, self._config.file_delete_delay_ms)
-        # Consumers may have read records below the high watermark.
-        level = logging.WARNING if end < self.high_watermark else logging.INFO
-        log.log(
-            level,
+        log.info(
             "%s: truncated from %d to %d (high watermark %d): %s",
             self.directory,
             self.end_offset,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from corral.kafka.log.set_aside import DEFAULT_MAX_BYTES
 from corral.system.settings.declarations import admit, setting
 from corral.system.settings.values import LONG_MAX, Switch, Whole
 
@@ -37,6 +38,10 @@ class ManagerSettings:
         "log.cleaner.dedupe.buffer.size", Whole(1, LONG_MAX, decimal_only=True), 128 << 20
     )
     """Memory (bytes) for the keys that a compaction remembers."""
+    log_set_aside_max_bytes: int = setting(
+        "log.set.aside.max.bytes", Whole(0, LONG_MAX, decimal_only=True), DEFAULT_MAX_BYTES
+    )
+    """The space in each log directory for records that replication or recovery has cut from logs."""
     replica_alter_log_dirs_io_max_bytes_per_second: int = setting(
         "replica.alter.log.dirs.io.max.bytes.per.second", _TIME, LONG_MAX
     )

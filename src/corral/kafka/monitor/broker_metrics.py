@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from corral.client import State
+from corral.kafka.log.set_aside import Kind
 from corral.kafka.protocol.errors import ErrorCode
 from corral.system.metrics.exposition import COUNTER, GAUGE, SUMMARY, LazySamples, Metric, Sample
 from corral.system.turns import in_turns
@@ -302,3 +303,12 @@ def storage_metrics(broker: Broker) -> Iterator[Metric]:
         size.append(Sample(found.f_blocks * found.f_frsize, labels))
     yield Metric("corral_storage_free_bytes", GAUGE, free, "Space that is left on the disk of a log directory.")
     yield Metric("corral_storage_size_bytes", GAUGE, size, "Size of the disk of a log directory.")
+    aside = broker.logs.set_aside
+    kept = sum((aside.sizes(directory.path) for directory in broker.logs.directories), Counter[Kind]())
+    for name, metric_type, counts, meaning in (
+        ("bytes", GAUGE, kept, "Records that were cut from logs and are kept; kind=committed means a loss."),
+        ("total", COUNTER, aside.cuts, "Cuts of logs whose records were set aside."),
+        ("evicted_bytes_total", COUNTER, aside.evicted_bytes, "What log.set.aside.max.bytes has deleted."),
+    ):
+        samples = [Sample(counts[kind], {"kind": kind.value}) for kind in Kind]
+        yield Metric(f"corral_log_set_aside_{name}", metric_type, samples, meaning)

@@ -6,6 +6,7 @@ import logging
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.log.errors import AppendError
+from corral.kafka.log.truncation import Truncation
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import (
     FetchRequest,
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
     from corral.kafka.client.connection import BrokerConnection
     from corral.kafka.client.links import Link, Links
     from corral.kafka.log.partition_log import PartitionLog
+    from corral.kafka.log.producer_state.producers import Producers
     from corral.kafka.protocol.partitions import PartitionKey
     from corral.kafka.replication.fetch_messages import FetchedRecords, FetchResult
     from corral.kafka.replication.partition import Partition
@@ -112,7 +114,8 @@ class Fetcher:
         self._link: Link = links.new(leader)
         self._partitions: dict[PartitionKey, Partition] = {}
         """What is fetched now."""
-        self._paused: dict[PartitionKey, tuple[Partition, asyncio.TimerHandle]] = {}
+        self._paused: dict[PartitionKey, tuple[Partition, asyncio.TimerHandle | Truncation]] = {}
+        """What is not fetched now, and what it waits for."""
         self._limited_log = RateLimitedLog(clock)
         self._partition_backoffs: dict[PartitionKey, Backoff] = {}
         """The last pause of partitions with errors."""
@@ -138,17 +141,38 @@ class Fetcher:
 
     def add(self, partition: Partition) -> None:
         """Follow the leader in a partition, from now on."""
+        partition.log.context.set_aside.follows_leader(partition.log.directory)
+        self._prepare(partition)
+
+    def _prepare(self, partition: Partition, *, is_urgent: bool = True) -> None:
+        """Fetch for a partition as soon as its log can be continued."""
         partition_log = partition.log
-        if partition_log.leader_epochs.latest is None and partition_log.end_offset > partition_log.high_watermark:
-            # Nothing tells which of these records the leader has.
-            try:
-                partition_log.truncate_to(
-                    partition_log.high_watermark, "no leader epoch tells which of these records the leader has"
-                )
-            except StorageError as error:
-                log.warning("cannot follow the leader of %r: %s", partition, error)
-                return
-        self._resume(partition)
+        if partition_log.gap_offset is not None:
+            self._truncate(partition, partition_log.gap_offset, "the log is damaged there")
+        elif partition_log.leader_epochs.latest is None and partition_log.end_offset > partition_log.high_watermark:
+            reason = "no leader epoch tells which of these records the leader has"
+            self._truncate(partition, partition_log.high_watermark, reason)
+        elif not partition_log.synced.has_cut:
+            self._truncate(partition, partition_log.end_offset, "the last truncation is not synced yet")
+        else:
+            self._resume(partition, is_urgent=is_urgent)
+
+    def _truncate(self, partition: Partition, offset: int, reason: str, producers: Producers | None = None) -> None:
+        """Let a log end at an offset. The other partitions are fetched meanwhile."""
+        key = partition.topic, partition.index
+
+        def done(problem: str | None) -> None:
+            del self._paused[key]
+            if problem is None:
+                self._resume(partition)
+            else:
+                self._limited_log.warn("truncation", "cannot follow the leader of %r: %s", partition, problem)
+                self._hold(partition, _HOLD_MAX_MS, is_urgent=False)
+
+        self._leave_out(key)
+        truncation = Truncation(partition.log, offset, reason, done, producers)
+        self._paused[key] = partition, truncation
+        truncation.start()
 
     def _resume(self, partition: Partition, *, is_urgent: bool = True) -> None:
         key = partition.topic, partition.index
@@ -196,8 +220,8 @@ class Fetcher:
         self._is_closed = True
         if self._interruption is not None:
             self._interruption.cancel()
-        for _, timer in self._paused.values():
-            timer.cancel()
+        for _, awaited in self._paused.values():
+            awaited.cancel()
         self._link.close()
 
     # Requests
@@ -304,8 +328,9 @@ class Fetcher:
             elif code:
                 self._pause(partition, ErrorCode(code).name)
             elif result.diverging_epoch is not None:
-                truncate_to_leader(partition.log, *result.diverging_epoch)
-                self._changed[key] = None
+                end = _common_end(partition.log, *result.diverging_epoch)
+                # This also forgets an epoch without records, or the leader would name the same place again.
+                self._truncate(partition, end, "the leader's log differs from here on")
             else:
                 partition_log = partition.log
                 before = partition_log.end_offset, partition_log.start_offset
@@ -361,7 +386,7 @@ class Fetcher:
         self._hold(partition, pause_ms, is_urgent=pause_ms < _URGENT_PAUSE_MS)
 
     def _end_pause(self, key: PartitionKey, is_urgent: bool) -> None:
-        self._resume(self._paused.pop(key)[0], is_urgent=is_urgent)
+        self._prepare(self._paused.pop(key)[0], is_urgent=is_urgent)
 
     async def _find_position(self, partition: Partition, epoch: int) -> None:
         """The leader's log does not have the end of this one: it was cut, or its beginning was deleted."""
@@ -383,18 +408,12 @@ class Fetcher:
                 return
             if self._is_closed or partition.leader_epoch != epoch or partition.leader != self._leader:
                 return
-        try:
-            if latest < partition_log.end_offset:
-                partition_log.truncate_to(latest, "the leader's log ends there")
-            elif earliest > partition_log.end_offset:
-                partition_log.restart_at(earliest, producers, "the leader's log begins there")
-            else:
-                self._pause(partition, "it has no records there")
-                return
-        except StorageError as error:
-            log.warning("cannot follow the leader of %r: %s", partition, error)
-            return
-        self._resume(partition)
+        if latest < partition_log.end_offset:
+            self._truncate(partition, latest, "the leader's log ends there")
+        elif earliest > partition_log.end_offset:
+            self._truncate(partition, earliest, f"the leader's log begins at {earliest}", producers)
+        else:
+            self._pause(partition, "it has no records there")
 
     async def _ask_offset(self, partition: Partition, timestamp: int) -> int | None:
         request = ListOffsetsRequest(
@@ -419,17 +438,15 @@ class Fetcher:
         return None if result.error_code else result.offset
 
 
-def truncate_to_leader(partition_log: PartitionLog, epoch: int, end_offset: int) -> None:
-    """Remove the records that the leader does not have.
+def _common_end(partition_log: PartitionLog, epoch: int, end_offset: int) -> int:
+    """The offset from which the leader does not have the records of a log.
 
-    It has no epoch between ``epoch``, which ended there at ``end_offset``, and the newest one of this log.
+    The leader has no epoch between ``epoch``, which ended there at ``end_offset``, and the newest one of this log.
     """
     _, own_end = partition_log.leader_epochs.end_of(epoch)
     if own_end < 0:
         own_end = partition_log.high_watermark
-    end = min(own_end, end_offset, partition_log.end_offset)
-    # This also forgets an epoch without records, or the leader would name the same place again.
-    partition_log.truncate_to(end)
+    return min(own_end, end_offset, partition_log.end_offset)
 
 
 class Fetchers:

@@ -45,6 +45,8 @@ def report_logs(logs: LogManager, generation: int, partitions: Iterable[Partitio
         assert integrity is not None
         incidents = integrity.incidents((partition.topic, partition.index))
         entries = opened.leader_epochs.entries
+        # What follows a gap must not make the log look better than a whole one.
+        end = opened.end_offset if opened.gap_offset is None else opened.gap_offset
         reports.append(
             LogReport(
                 topic_id=partition.topic_id,
@@ -54,9 +56,9 @@ def report_logs(logs: LogManager, generation: int, partitions: Iterable[Partitio
                 killed=incidents.killed,
                 truncated=incidents.truncated,
                 replaced=incidents.replaced,
-                start_offset=opened.start_offset,
-                high_watermark=opened.high_watermark,
-                end_offset=opened.end_offset,
+                start_offset=min(opened.start_offset, end),
+                high_watermark=min(opened.high_watermark, end),
+                end_offset=end,
                 epochs=[epoch for epoch, _ in entries],
                 epoch_start_offsets=[offset for _, offset in entries],
             )

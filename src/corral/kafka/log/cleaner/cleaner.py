@@ -12,6 +12,7 @@ from weakref import WeakSet
 from corral.kafka.log.cleaner.compaction import Compaction, CompactionCancelledError, LastWritten, Source
 from corral.kafka.log.config import LONG_MAX
 from corral.kafka.log.dirs.schedule import Steps
+from corral.kafka.log.recovery.gaps import mark_suspect
 from corral.kafka.log.retention import newest_ms
 from corral.kafka.log.segment import Segment
 from corral.kafka.protocol.primitives import ProtocolError
@@ -276,6 +277,7 @@ class Cleaner:
                 elif isinstance(failure[0], StorageError):
                     log.error("%s; the log is not compacted until the broker is started again", failure[0])
                     self._damaged.add(opened)
+                    mark_suspect(opened.directory, opened.filesystem)
             done(not failure)
 
         self._worker.submit(run, finish)

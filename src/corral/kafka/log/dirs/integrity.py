@@ -121,7 +121,7 @@ class DirectoryIntegrity:
             incidents, has_flushed = last.logs.get(key, (Incidents(replaced=last.generation), last.flushes_by_default))
             if has_flushed and opened.config.flush_messages == 1:
                 self._flushing.add(key)
-            if getattr(opened, "has_lost_records", False) or not (was_clean or has_page_cache or key in self._flushing):
+            if opened.has_lost_records or not (was_clean or has_page_cache or key in self._flushing):
                 incidents = incidents._replace(truncated=start.generation)
             elif not was_clean:
                 incidents = incidents._replace(killed=start.generation)

@@ -116,6 +116,27 @@ class Maintenance:
 
         self._logs.run_in_thread(self._logs.directory_of(opened), flush.run, done)
 
+    def sync_cut(self, opened: PartitionLog, needs_checkpoints: bool, done: Callable[[], None]) -> None:
+        """Sync a log that was truncated. Raises StorageError.
+
+        ``needs_checkpoints``: they have offsets after the cut, which a start would take for those of the new records.
+        """
+        directory = self._logs.directory_of(opened)
+        flush = opened.begin_flush()
+
+        def sync() -> None:
+            flush.run()
+            if needs_checkpoints:
+                directory.write_high_watermarks()
+
+        def synced() -> None:
+            opened.end_flush(flush)
+            if self._logs.on_flushed is not None:
+                self._logs.on_flushed(opened)
+            done()
+
+        self._logs.run_in_thread(directory, sync, synced)
+
     def _flush_old(self) -> Steps:
         """Keep ``flush.ms``."""
         if not self._context.has_flush_ms:
@@ -146,6 +167,7 @@ class Maintenance:
                 if not self._logs.is_managed(key, opened):
                     break
             yield
+        yield from self._write(lambda each: self._context.set_aside.evict(each.path, self._context.filesystem))
 
     def _delete_expired(self, opened: PartitionLog, now_ms: int) -> int:
         """One step of retention. Returns the number of deleted segments."""

@@ -6,6 +6,7 @@ import errno
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -29,7 +30,9 @@ from corral.kafka.log.dirs.startup import KEPT, RecoveryProgress, scan
 from corral.kafka.log.dirs.timestamp_checker import TimestampChecker
 from corral.kafka.log.files import OpenFiles
 from corral.kafka.log.partition_log import PartitionLog
+from corral.kafka.log.recovery.gaps import mark_suspect
 from corral.kafka.log.recovery.loading import LastStop
+from corral.kafka.log.set_aside import SetAside
 from corral.kafka.log.settings import ManagerSettings
 from corral.kafka.log.trash import Trash
 from corral.system.disk.filesystem import replace_file
@@ -46,6 +49,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+_VERIFY_BYTES: Final = 32 << 20
+"""A start verifies this much of the newest synced records of a directory. Reading all would take hours."""
 _RETRY_S: Final = 0.5
 """Pause before a job is repeated that lacked file descriptors or memory."""
 
@@ -79,10 +84,12 @@ class LogManager:
         """Directories that get no new logs (``cordoned.log.dirs``, KIP-1066). The logs that they have stay."""
         self._config_of = config_of
         self._on_failure = on_failure
+        self.set_aside = SetAside(self.settings.log_set_aside_max_bytes)
         self._context = LogContext(
             filesystem=self._filesystem,
             files=OpenFiles(self.settings.max_open_files),
             random=self._machine.chance,
+            set_aside=self.set_aside,
             failed=self.log_failed,
         )
         self._logs: dict[PartitionKey, PartitionLog] = {}
@@ -106,6 +113,7 @@ class LogManager:
         self._maintenance = Maintenance(self, self._context, self._trash, self._machine.clock)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._workers: dict[LogDirectory, Worker] = {}
+        self._truncations: Worker | None = None
         self._cleaner: Cleaner | None = None
         self._checker: TimestampChecker | None = None
 
@@ -144,7 +152,7 @@ class LogManager:
         progress = RecoveryProgress(directory.path, len(names), self._machine.clock)
         for partition, path in names:
             other = self._logs.get(partition)
-            last_stop = directory.last_stop(partition)
+            last_stop = replace(directory.last_stop(partition), verify_bytes=_VERIFY_BYTES // len(names))
             try:
                 opened = self._open_log(directory, partition, path, last_stop, progress.checked)
             except DiskError:
@@ -201,6 +209,12 @@ class LogManager:
         for directory in self.directories:
             if directory.failure is None:
                 self._workers[directory] = self._machine.worker(f"logs in {directory.path.name}", loop)
+            if any(opened.has_lost_records for opened in directory.logs.values()):
+                # The checkpoints have offsets that other records will get.
+                self.run_in_thread(directory, directory.write_high_watermarks, lambda: None)
+        self._truncations = self._machine.worker("truncations", loop)
+        self._context.run_aside = self._truncations.submit
+        self._context.sync_cut = self._maintenance.sync_cut
         self._cleaner = Cleaner(self, self._machine.worker("compaction", loop), self._machine.clock)
         self._checker = TimestampChecker(self._context, self._machine.worker("timestamp checks", loop))
         self._context.check_timestamps = self._checker.submit
@@ -274,6 +288,8 @@ class LogManager:
             self._cleaner.stop()
         if self._checker is not None:
             self._checker.stop()
+        if self._truncations is not None:
+            self._truncations.stop()
         self.moves.stop()
         for worker in self._workers.values():
             worker.stop()
@@ -474,6 +490,7 @@ class LogManager:
             self.disk_failed(path, error)
         else:
             self._limited_log.warn(str(path), "%s; the other partitions are served", error)
+            mark_suspect(path, self._filesystem)
 
     def disk_failed(self, path: Path, error: StorageError) -> None:
         """Take the log directory offline that contains ``path``. After a mere shortage, reload only that log."""

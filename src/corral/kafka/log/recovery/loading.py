@@ -1,20 +1,21 @@
 """Opening the files of a partition, after a clean stop and after a crash.
 
-After a clean stop the indexes are complete and only the end of the log is read. After a crash every batch that may not
-have been synced is checked: the log is cut at the first one that is not whole, and the indexes are built again.
+After a clean stop the indexes are complete and only the ends of the segments are read. After a crash every batch that
+may not have been synced is checked: the log is cut at the first one that is not whole, and the indexes are built again.
 """
 
 from __future__ import annotations
 
 import logging
 import re
+from collections import deque
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-from itertools import count, zip_longest
+from dataclasses import dataclass, replace
+from itertools import zip_longest
 from pathlib import Path
 from typing import Final
 
-from corral.kafka.log.config import LogConfig
+from corral.kafka.log.config import LONG_MAX, LogConfig
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.files import (
     LOG,
@@ -27,12 +28,14 @@ from corral.kafka.log.files import (
 )
 from corral.kafka.log.leader_epochs import FILE as EPOCHS
 from corral.kafka.log.leader_epochs import LeaderEpochs
+from corral.kafka.log.producer_state import transaction_index
 from corral.kafka.log.producer_state.producers import Producers
 from corral.kafka.log.producer_state.replay import from_offset, load_producers
-from corral.kafka.log.recovery import checked_times, unfinished
+from corral.kafka.log.recovery import checked_times, gaps, unfinished
 from corral.kafka.log.segment import Segment
+from corral.kafka.log.set_aside import ENDINGS, Kind, copy_durably, unused_name
 from corral.kafka.records.batch import CRC_START, HEADER_BYTES, BatchHeader
-from corral.system.disk.filesystem import FileSystem, write_fully
+from corral.system.disk.filesystem import FileSystem
 from corral.system.errors import DiskError, StorageError
 from corral.system.native import NATIVE
 
@@ -44,8 +47,6 @@ _MAX_RELATIVE_OFFSET: Final = 2**31
 _MAGIC_POSITION: Final = 16
 _TRIES_MAX: Final = 100
 """With more possible batches after a damaged one, the bytes are kept without computing further checksums."""
-_KEPT: Final = ".damaged"
-"""Ending of files with what was cut off behind a damaged batch."""
 
 
 @dataclass(slots=True)
@@ -57,6 +58,8 @@ class LoadedLog:
     producers: Producers
     start_offset: int
     end_offset: int
+    has_lost_records: bool = False
+    gap_offset: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +73,11 @@ class LastStop:
     """Records below this offset were deleted by a client."""
     has_recovery_points: bool = False
     """Whether those of the directory are known. Then whatever is not below one was written a short time before."""
+    high_watermark: int = 0
+    compacted_end: int = LONG_MAX
+    """Compaction may have left gaps below this offset."""
+    verify_bytes: int = 0
+    """How much of the newest records is verified although it was synced."""
 
 
 def load(
@@ -89,6 +97,7 @@ def load(
     loading = _Loading(directory, context.filesystem, files, config, now_ms, progress or _ignore)
     try:
         loaded = loading.run(last_stop)
+        context.set_aside.found(loading.set_aside, has_cut=loading.has_set_aside)
         for segment in loaded.segments:
             segment.release()
             segment.files = context.files
@@ -119,10 +128,32 @@ class _Loading:
         self._now_ms = now_ms
         self._progress = progress
         self._synced_end = 0
+        self._is_compacted = config.is_compacted
+        self._has_lost_records = False
+        self.has_set_aside = False
+        self.set_aside: set[Path] = set()
+        """The files with records that were set aside, now or earlier."""
 
     def run(self, last_stop: LastStop) -> LoadedLog:
-        self._synced_end = last_stop.recovery_point
-        sizes = unfinished.finish(self._directory, self._filesystem)
+        self._synced_end = LONG_MAX if last_stop.is_clean else last_stop.recovery_point
+        try:
+            loaded = self._load(last_stop)
+        except DiskError:
+            raise
+        except StorageError as error:
+            log.warning("%s; checking the whole log", error)
+            loaded = self._load(replace(last_stop, is_clean=False, recovery_point=0, has_recovery_points=False))
+        known_end = max(last_stop.recovery_point, last_stop.high_watermark)
+        if loaded.end_offset < known_end:
+            log.warning("%s: the log ends at %d, but it had reached %d", self._directory, loaded.end_offset, known_end)
+            self._has_lost_records = True
+        loaded.has_lost_records = self._has_lost_records or self.has_set_aside or loaded.gap_offset is not None
+        return loaded
+
+    def _load(self, last_stop: LastStop) -> LoadedLog:
+        sizes, lost = unfinished.finish(self._directory, self._filesystem)
+        self.set_aside.update(self._directory / name for name in sizes if name.endswith(ENDINGS))
+        lost = self._without_lost_end(sizes, lost)
         segments = self._open_segments(sizes, last_stop.start_offset)
         epochs, has_epochs = self._load_epochs(sizes)
         unchecked = [] if last_stop.is_clean else from_offset(segments, last_stop.recovery_point)
@@ -142,7 +173,8 @@ class _Loading:
             raise
         except StorageError as error:
             log.warning("%s, although the broker stopped cleanly", error)
-            self._check(segments[-1])
+            self._has_lost_records |= self._check(segments[-1])
+            unchecked = segments[-1:]
             end = self._find_end(segments[-1])
         start = max(last_stop.start_offset, segments[0].base_offset)
         if end < start:
@@ -151,13 +183,59 @@ class _Loading:
                 self._delete(segment)
             segments = [self._create(start)]
             end = start
-            sizes = {}
-        self._update_epochs(epochs, segments, None if has_epochs else segments[0], unchecked, start, end)
+            sizes = {name: size for name, size in sizes.items() if name == gaps.FILE}
+            self._has_lost_records = True
         checked = [each for each in segments if each in unchecked]
         snapshots = [int(name[:20]) for name in sizes if name.endswith(PRODUCER_SNAPSHOT)]
+        # A roll takes a snapshot at the true end of the segment, also if the next one begins later.
+        ends = set() if self._is_compacted else {offset for offset in snapshots if offset > last_stop.compacted_end}
+        known = gaps.KnownDamage.read(self._directory) if gaps.FILE in sizes else gaps.KnownDamage()
+        gap_offset = self._find_gap(segments, checked, gaps.Evidence(lost, ends), known, last_stop, end)
+        unfinished.remove_indexes(self._directory, lost, self._filesystem)
+        self._update_epochs(epochs, segments, None if has_epochs else segments[0], unchecked, start, end)
         producers = load_producers(self._directory, segments, snapshots, end, self._filesystem, checked)
         checked_times.restore(self._directory, segments, end, self._filesystem)
-        return LoadedLog(segments, epochs, producers, start, end)
+        return LoadedLog(segments, epochs, producers, start, end, gap_offset=gap_offset)
+
+    # Damage before the recovery point
+
+    def _without_lost_end(self, sizes: dict[str, int], lost: set[int]) -> set[int]:
+        """The lost segments that others follow. The rest leaves no gap."""
+        last = max((int(name[:20]) for name in sizes if name.endswith(LOG)), default=-1) if lost else -1
+        if at_end := {offset for offset in lost if offset > last}:
+            log.warning("%s is missing", self._directory / file_name(min(at_end), LOG))
+            self._has_lost_records = True
+            unfinished.remove_indexes(self._directory, at_end, self._filesystem)
+        return lost - at_end
+
+    def _find_gap(
+        self,
+        segments: list[Segment],
+        checked: list[Segment],
+        evidence: gaps.Evidence,
+        known: gaps.KnownDamage,
+        last_stop: LastStop,
+        end: int,
+    ) -> int | None:
+        """The first offset that is missing or damaged. Raises StorageError for a damaged transaction index."""
+        for segment in segments:
+            if segment.has_aborted and segment not in checked:
+                read = transaction_index.read_from(segment.path(TRANSACTION_INDEX), 0 if known.is_suspect else end)
+                deque(read, maxlen=0)
+        verify_bytes = LONG_MAX if known.is_suspect else last_stop.verify_bytes
+        found = gaps.find_gaps(segments, set(checked), evidence, verify_bytes, self._index_interval)
+        offsets = [first for first, after in found if first >= known.accepted_end and after > last_stop.start_offset]
+        self._has_lost_records |= bool(offsets)
+        first = min((each for each in (*offsets, known.gap_offset) if each is not None and each < end), default=None)
+        if first is not None:
+            log.error(
+                "%s: records are missing or damaged at offset %d. If another replica leads, the log is fetched again "
+                "from there",
+                *(self._directory, first),
+            )
+        if (now_known := gaps.KnownDamage(first, known.accepted_end)) != known:
+            now_known.save(self._directory, self._filesystem)
+        return first
 
     # Segments
 
@@ -186,7 +264,8 @@ class _Loading:
 
     def _delete(self, segment: Segment) -> None:
         segment.release()
-        for path in segment.paths:
+        # The log file last: an index without it would look like a lost segment.
+        for path in reversed(segment.paths):
             self._filesystem.unlink(path)
 
     def _check(self, segment: Segment, end: int | None = None) -> bool:
@@ -228,6 +307,7 @@ class _Loading:
         elif end is not None and next_offset < end and not self._may_have_gaps:
             # A disk may have written the next segment before the end of this one.
             reason = "its last records are missing"
+            self._has_lost_records = True
             log.error("%s: %s. The log ends at offset %d now", segment.path(LOG), reason, next_offset)
         segment.seal()
         return bool(reason)
@@ -236,7 +316,7 @@ class _Loading:
         """Truncate a segment at a damaged batch. Only what a crash has evidently torn is discarded."""
         path = segment.path(LOG)
         if was_synced or self._has_batch_after(segment, position):
-            kept = _unused_name(path)
+            kept = self._name_aside(path)
             log.error(
                 "%s: the record batch at position %d is damaged: %s. The log ends before it now; what followed is kept "
                 "in %s",
@@ -245,12 +325,13 @@ class _Loading:
                 reason,
                 kept.name,
             )
-            self._keep(segment, position, kept)
+            copy_durably(segment.file(), position, segment.size, kept, self._filesystem)
         else:
             log.warning("%s: cut off the last %d bytes: %s", path, segment.size - position, reason)
         segment.size = position
         try:
             self._filesystem.truncate(segment.file().descriptor, position)
+            self._filesystem.sync_data(segment.file().descriptor)
         except OSError as error:
             raise DiskError("shorten the log", error, path, position) from error
 
@@ -275,18 +356,11 @@ class _Loading:
                         return True
         return False
 
-    def _keep(self, segment: Segment, position: int, path: Path) -> None:
-        descriptor = self._filesystem.create(path)
-        try:
-            start = position
-            while start < segment.size:
-                data = segment.read(start, min(_CHUNK_BYTES, segment.size - start))
-                write_fully(self._filesystem, descriptor, data, start - position)
-                start += len(data)
-            self._filesystem.sync_data(descriptor)
-        finally:
-            self._filesystem.close(descriptor)
-        self._filesystem.sync_directory(self._directory)
+    def _name_aside(self, path: Path) -> Path:
+        kept = unused_name(path, Kind.DAMAGED)
+        self.set_aside.add(kept)
+        self.has_set_aside = True
+        return kept
 
     def _drop_after(self, segments: list[Segment], last: Segment) -> None:
         """Remove the segments after the last one, because no record may follow a gap that a leader could fill."""
@@ -294,9 +368,12 @@ class _Loading:
             segment = segments.pop()
             path = segment.path(LOG)
             if segment.size:
-                log.error("%s: no longer part of the log, which ends earlier; kept with the ending %s", path, _KEPT)
-                self._filesystem.rename(path, _unused_name(path))
+                kept = self._name_aside(path)
+                log.error("%s: no longer part of the log, which ends earlier; kept as %s", path, kept.name)
+                self._filesystem.sync_data(segment.file().descriptor)
+                self._filesystem.rename(path, kept)
             self._delete(segment)
+        self._filesystem.sync_directory(self._directory)
 
     def _build_indexes(self, segment: Segment) -> None:
         segment.clear_indexes()
@@ -316,7 +393,9 @@ class _Loading:
     # Leader epochs
 
     def _load_epochs(self, sizes: dict[str, int]) -> tuple[LeaderEpochs, bool]:
-        if sizes.get(EPOCHS) == 0:
+        if EPOCHS not in sizes:
+            return LeaderEpochs(self._directory, self._filesystem), False
+        if sizes[EPOCHS] == 0:
             # Apache's broker creates the file empty. After a power cut it may also have lost its content.
             return LeaderEpochs.none(self._directory, self._filesystem), False
         try:
@@ -352,12 +431,6 @@ def _next_epoch(segment: Segment, position: int, epoch: int) -> tuple[int, Batch
     if NATIVE is not None and position < segment.size:
         position = NATIVE.skip_leader_epoch(segment.file().descriptor, position, segment.size, epoch)
     return next((batch for batch in segment.headers(position) if batch[1].leader_epoch > epoch), None)
-
-
-def _unused_name(path: Path) -> Path:
-    """A name for what is kept of a log file. It must not replace what an earlier recovery has kept."""
-    names = (path.with_name(f"{path.name}.{number}{_KEPT}" if number else path.name + _KEPT) for number in count())
-    return next(name for name in names if not name.exists())
 
 
 def _has_indexes(segment: Segment, *, is_active: bool) -> bool:

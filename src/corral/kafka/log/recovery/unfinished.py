@@ -12,9 +12,9 @@ import os
 from pathlib import Path
 from typing import Final
 
-from corral.kafka.log.files import CLEANED, DELETED, LOG, PRODUCER_SNAPSHOT, SEGMENT_FILES, SWAP, OpenFile
+from corral.kafka.log.files import CLEANED, DELETED, LOG, PRODUCER_SNAPSHOT, SEGMENT_FILES, SWAP, OpenFile, file_name
 from corral.kafka.log.segment import read_headers
-from corral.system.disk.filesystem import FileSystem
+from corral.system.disk.filesystem import FileSystem, remove_if_present
 
 log = logging.getLogger(__name__)
 
@@ -24,18 +24,30 @@ _WITH_OFFSET: Final = (*SEGMENT_FILES, PRODUCER_SNAPSHOT, CLEANED, DELETED, SWAP
 """Endings of names that begin with an offset."""
 
 
-def finish(directory: Path, filesystem: FileSystem) -> dict[str, int]:
-    """Finish or undo the interrupted work. Returns the names and sizes of the files that remain."""
+def finish(directory: Path, filesystem: FileSystem) -> tuple[dict[str, int], set[int]]:
+    """Finish or undo the interrupted work.
+
+    Returns the names and sizes of the files that remain, and the base offsets of log files that are gone without such
+    work. The indexes of those are the only evidence, so they stay until :func:`remove_indexes`.
+    """
     sizes = _sizes(directory)
+    lost = {_offset(name) for name in sizes if name.endswith(_INDEXES) and name[:_OFFSET_DIGITS] + LOG not in sizes}
     if any(name.endswith((CLEANED, DELETED, SWAP)) for name in sizes):
-        _finish_compaction(directory, sizes, filesystem)
+        # A deletion begins with the log file.
+        is_swapping = any(name.endswith(SWAP) for name in sizes)
+        deleted = {offset for offset in lost if is_swapping or file_name(offset, LOG + DELETED) in sizes}
+        remove_indexes(directory, deleted, filesystem)
+        lost -= deleted
+        _finish_compaction(directory, _sizes(directory), filesystem)
         sizes = _sizes(directory)
-    # A deletion begins with the log. Another segment may get the same name, and must not find an index.
-    orphans = [name for name in sizes if name.endswith(_INDEXES) and name[:_OFFSET_DIGITS] + LOG not in sizes]
-    for name in orphans:
-        filesystem.unlink(directory / name)
-        del sizes[name]
-    return sizes
+    return sizes, lost
+
+
+def remove_indexes(directory: Path, offsets: set[int], filesystem: FileSystem) -> None:
+    """Remove the indexes of segments that are gone. Another segment may get the same name, and must not find them."""
+    for offset in sorted(offsets):
+        for ending in _INDEXES:
+            remove_if_present(directory / file_name(offset, ending), filesystem)
 
 
 def _finish_compaction(directory: Path, sizes: dict[str, int], filesystem: FileSystem) -> None:
@@ -77,5 +89,6 @@ def _swap(directory: Path, swaps: list[str], sizes: dict[str, int], filesystem: 
         for name in sizes:
             if name.endswith(SEGMENT_FILES) and first <= _offset(name) < after:
                 filesystem.unlink(directory / name)
-    for name in swaps:
+    # Log files first: an index without its log file would look like a lost segment.
+    for name in sorted(swaps, key=lambda name: (name not in logs, name)):
         filesystem.rename(directory / name, directory / name.removesuffix(SWAP))

@@ -1,0 +1,160 @@
+"""Finds records that are missing or damaged in the part of a log that was synced.
+
+Such a log is not cut when it is opened, because it may be the only replica. It is cut at the gap when it follows a
+leader. If it leads instead, the gap is accepted. A file in the partition's directory remembers both over restarts.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from corral.kafka.log.files import LOG
+from corral.kafka.log.segment import NO_OFFSET, NO_TIMESTAMP, find_batch
+from corral.kafka.records.batch import CRC_START
+from corral.system.disk.filesystem import replace_file
+from corral.system.errors import DiskError, StorageError
+from corral.system.native import NATIVE
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator, Sequence
+    from pathlib import Path
+
+    from corral.kafka.log.segment import Segment
+    from corral.system.disk.filesystem import FileSystem
+
+log = logging.getLogger(__name__)
+
+FILE: Final = "known-damage"
+_VERSION: Final = 1
+_NO_INDEX: Final = 2**31 - 1
+
+
+class KnownDamage(NamedTuple):
+    """The content of the file."""
+
+    gap_offset: int | None = None
+    accepted_end: int = 0
+    """The replica has led with the gaps before this offset."""
+    is_suspect: bool = False
+    """Whether the running broker has met damage. The next start verifies the whole log."""
+
+    @classmethod
+    def read(cls, directory: Path) -> KnownDamage:
+        """Raises OSError."""
+        try:
+            fields = json.loads((directory / FILE).read_bytes())
+            gap = fields["gap_offset"]
+            return cls(None if gap is None else int(gap), int(fields["accepted_end"]), bool(fields["is_suspect"]))
+        except FileNotFoundError:
+            return cls()
+        except (ValueError, LookupError, TypeError):
+            return cls(is_suspect=True)
+
+    def save(self, directory: Path, filesystem: FileSystem) -> None:
+        """Raises DiskError."""
+        replace_file(directory / FILE, json.dumps({"version": _VERSION, **self._asdict()}).encode(), filesystem)
+
+
+def mark_suspect(directory: Path, filesystem: FileSystem) -> None:
+    """Let the next start verify the whole log, if the disk still takes the note."""
+    with suppress(StorageError, OSError):
+        known = KnownDamage.read(directory)
+        if not known.is_suspect:
+            known._replace(is_suspect=True).save(directory, filesystem)
+
+
+class Evidence(NamedTuple):
+    """What tells lost records from the gaps that compaction and copied topics have."""
+
+    lost_segments: Collection[int]
+    """Base offsets of indexes without a log file."""
+    segment_ends: Collection[int]
+    """Offsets at which a segment is known to have ended."""
+
+
+def find_gaps(
+    segments: Sequence[Segment], checked: Collection[Segment], evidence: Evidence, verify_bytes: int, interval: int
+) -> Iterator[tuple[int, int]]:
+    """The first offset of each gap, and an offset after it. Wrong indexes are built again. Raises DiskError, OSError.
+
+    It verifies the end of each segment that is not ``checked``, and about the newest ``verify_bytes`` of them.
+    """
+    limit = NO_OFFSET
+    for segment in reversed(segments):
+        is_closed = limit != NO_OFFSET
+        budget = 0 if segment in checked else verify_bytes
+        if is_closed or budget > 0:
+            end, is_whole = _verify(segment, limit, budget, interval)
+            verify_bytes -= min(budget, segment.size)
+            is_missing = limit in evidence.segment_ends or any(end <= lost < limit for lost in evidence.lost_segments)
+            if end < limit and (not is_whole or (is_closed and is_missing)):
+                yield end, limit
+        limit = segment.base_offset
+    yield from ((lost, limit) for lost in evidence.lost_segments if lost < limit)
+
+
+def _verify(segment: Segment, limit: int, size: int, interval: int) -> tuple[int, bool]:
+    """The offset after the intact batches, and whether they are all that the segment had. Reads its last bytes."""
+    index = segment.offset_index
+    if not segment.size:
+        return segment.base_offset, not (index.count or segment.time_index.count)
+    is_all = size >= segment.size
+    first = 0 if is_all else max(index.count - 1 - index.count * size // segment.size, 0)
+    entries = list(index.entry.iter_unpack(_read_from(index.path, first * index.entry.size))) if index.count else []
+    if all(_is_batch(segment, *entry) for entry in entries):
+        position, end = _skip_intact(segment, entries[0][1] if entries and not is_all else 0, limit)
+        if position == segment.size:
+            return end, True
+    position, end = _skip_intact(segment, 0, limit)
+    if position < segment.size:
+        return end, False
+    log.warning("%s: building the indexes again", segment.path(LOG))
+    segment.clear_indexes()
+    segment.index_from(0, interval)
+    segment.seal()
+    # An entry that is wrong in both numbers, and fits before the next segment, names a batch that is gone.
+    return end, not any(at >= segment.size and end <= segment.base_offset + offset < limit for offset, at in entries)
+
+
+def _read_from(path: Path, position: int) -> bytes:
+    with path.open("rb", buffering=0) as file:
+        file.seek(position)
+        return file.readall()
+
+
+def _is_batch(segment: Segment, relative_offset: int, position: int) -> bool:
+    """Whether a search can begin at an index entry. Apache's followers name the last offset of several batches."""
+    if not 0 <= position < segment.size:
+        return False
+    try:
+        found = find_batch(segment.file(), position, segment.size, 0, segment.size)
+    except DiskError:
+        raise
+    except StorageError:
+        return False
+    return found is not None and found[1] <= segment.base_offset + relative_offset
+
+
+def _skip_intact(segment: Segment, position: int, limit: int) -> tuple[int, int]:
+    """The position and the offset after the batches that have right checksums and ascending offsets below a limit."""
+    file, base = segment.file(), segment.base_offset
+    end, start = base, -1
+    while NATIVE is not None and start < position < segment.size:
+        start = position
+        position, end, *_ = NATIVE.index_batches(
+            file.descriptor, start, segment.size, base, end, limit, _NO_INDEX, 0, (NO_TIMESTAMP, base), NO_TIMESTAMP
+        )
+    try:
+        for start, header in segment.headers(position):
+            is_in_order = end <= header.base_offset <= header.last_offset < limit
+            if not is_in_order or file.checksum(start + CRC_START, start + header.size) != header.crc:
+                break
+            position, end = start + header.size, header.last_offset + 1
+    except DiskError:
+        raise
+    except StorageError:
+        pass
+    return position, end

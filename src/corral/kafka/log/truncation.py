@@ -1,0 +1,197 @@
+"""Cuts a follower's log: sets the records aside, truncates, and syncs. Each step is durable before the next.
+
+A follower's high watermark lags, and it may have missed an election. So it cannot know that a record was never
+acknowledged, and keeps all that it cuts. Whole segments are renamed; a thread copies the end of a divided one.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from corral.kafka.log.files import LOG, OpenFile, file_name
+from corral.kafka.log.flushing import Flush
+from corral.kafka.log.segments import find_cut
+from corral.kafka.log.set_aside import Kind, copy_durably, unused_name
+from corral.system.disk.filesystem import remove_if_present
+from corral.system.errors import StorageError, as_storage_error, is_disk_full
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+    from corral.kafka.log.partition_log import PartitionLog
+    from corral.kafka.log.producer_state.producers import Producers
+    from corral.kafka.log.segment import Segment
+
+logger = logging.getLogger(__name__)
+
+
+class Truncation:
+    """Lets a log end at ``offset``. An offset after its end empties it; ``producers`` is their state at that offset.
+
+    Nothing may be appended until ``done`` is called or :meth:`cancel`. ``done`` gets None when the result is synced, or
+    else the reason why the caller has to try again.
+    """
+
+    def __init__(
+        self,
+        log: PartitionLog,
+        offset: int,
+        reason: str,
+        done: Callable[[str | None], None],
+        producers: Producers | None = None,
+    ) -> None:
+        self._log = log
+        self._offset = self._first_cut = offset
+        self._reason = reason
+        self._done = done
+        self._producers = producers
+        self._context = log.context
+        self._directory = log.directory
+        self._before = self._state()
+        self._kind = Kind.TRUNCATED
+        self._whole: list[Segment] = []
+        self._divided: tuple[Path, int, int] | None = None
+        """The file of the segment whose end is cut, and that range."""
+        self._kept: dict[Path, int] = {}
+        self._error: StorageError | None = None
+        self._is_cancelled = False
+
+    def _state(self) -> object:
+        return self._log.segments, self._log.truncations, self._log.start_offset, self._log.end_offset
+
+    def start(self) -> None:
+        """Begin. ``done`` may be called at once."""
+        try:
+            self._plan()
+        except (StorageError, OSError) as error:
+            self._fail(error)
+            return
+        if self._whole or self._divided:
+            self._context.run_aside(self._save, self._saved)
+        else:
+            self._cut()
+
+    def cancel(self) -> None:
+        """The replica has another role. If the log is not cut yet, it stays as it is."""
+        self._is_cancelled = True
+
+    def _plan(self) -> None:
+        log, offset = self._log, self._offset
+        if offset == log.end_offset:
+            return
+        segments = [segment for segment in log.segments if segment.size]
+        if max(log.start_offset, log.first_stored_offset) <= offset < log.end_offset:
+            self._whole = [segment for segment in segments if segment.base_offset > offset]
+            last = next(segment for segment in reversed(log.segments) if segment.base_offset <= offset)
+            position, self._first_cut = find_cut(last, offset)
+            if position < last.size:
+                self._divided = last.path(LOG), position, last.size
+        else:
+            self._whole, self._first_cut = segments, log.start_offset
+        if offset == log.gap_offset:
+            self._kind = Kind.DAMAGED
+        elif offset < log.end_offset and self._first_cut < log.high_watermark:
+            self._kind = Kind.COMMITTED
+
+    def _save(self) -> None:
+        """Runs in a thread."""
+        filesystem = self._context.filesystem
+        try:
+            # The name of the partition's directory may not be synced yet, either.
+            Flush([each.path(LOG) for each in self._whole], [self._directory.parent], 0, 0, 0, filesystem).run()
+            if self._divided is not None:
+                source, start, end = self._divided
+                path = unused_name(self._directory / file_name(self._first_cut, LOG), self._kind)
+                copy_durably(OpenFile(filesystem, source), start, end, path, filesystem, lambda: self._is_cancelled)
+                if path.exists():
+                    self._kept[path] = end - start
+        except (StorageError, OSError) as error:
+            self._error = as_storage_error(error, self._directory)
+
+    def _saved(self) -> None:
+        if self._is_cancelled or self._log.is_released or self._state() != self._before:
+            self._context.run_aside(self._remove_copy, lambda: self._end("the log has changed during its truncation"))
+        elif self._error is None:
+            self._cut()
+        elif is_disk_full(self._error):
+            self._end(f"the log is not truncated until there is space to set its end aside: {self._error}")
+        else:
+            self._fail(self._error)
+
+    def _remove_copy(self) -> None:
+        with suppress(OSError):
+            for path in self._kept:
+                remove_if_present(path, self._context.filesystem)
+
+    def _cut(self) -> None:
+        log = self._log
+        checkpointed = log.high_watermark, log.synced.recovery_start
+        try:
+            # The last one first: after a crash in between, no record may follow a gap.
+            for segment in reversed(self._whole):
+                path = unused_name(segment.path(LOG), self._kind)
+                self._context.filesystem.rename(segment.path(LOG), path)
+                self._kept[path] = segment.size
+            if self._kept:
+                self._report()
+                log.synced.has_cut = False
+            if self._offset > log.end_offset:
+                log.restart_at(self._offset, self._producers, self._reason)
+            else:
+                log.truncate_to(self._offset, self._reason)
+        except (StorageError, OSError) as error:
+            self._fail(error)
+            return
+        if self._kept:
+            self._context.run_aside(self._account, lambda: None)
+        if log.synced.has_cut:
+            self._end(None)
+        else:
+            self._sync(needs_checkpoints=checkpointed != (log.high_watermark, log.synced.recovery_start))
+
+    def _report(self) -> None:
+        log, files = self._log, len(self._kept)
+        is_committed = self._kind is Kind.COMMITTED
+        logger.log(
+            logging.ERROR if is_committed else logging.WARNING,
+            "%s: offsets %d to %d are set aside (high watermark %d): %s. %s`corral log dump` reads them from %s%s",
+            *(self._directory.name, self._first_cut, log.end_offset - 1, log.high_watermark, self._reason),
+            "The partition has lost committed records. " if is_committed else "",
+            min(self._kept),
+            f" and {files - 1} more files" if files > 1 else "",
+        )
+
+    def _account(self) -> None:
+        """Runs in a thread."""
+        self._context.set_aside.add(self._kind, self._kept)
+        try:
+            self._context.set_aside.evict(self._directory.parent, self._context.filesystem)
+        except OSError as error:
+            logger.warning("Cannot delete records that were set aside: %s", error)
+
+    def _sync(self, *, needs_checkpoints: bool) -> None:
+        log, truncations = self._log, self._log.truncations
+
+        def synced() -> None:
+            log.synced.has_cut |= log.truncations == truncations
+            self._end(None)
+
+        try:
+            if self._context.sync_cut is not None:
+                self._context.sync_cut(log, needs_checkpoints, synced)
+                return
+            log.flush()
+        except StorageError as error:
+            self._fail(error)
+            return
+        synced()
+
+    def _fail(self, error: StorageError | OSError) -> None:
+        self._end(str(self._log.disk_failed(error, "truncate the log")))
+
+    def _end(self, problem: str | None) -> None:
+        if not self._is_cancelled:
+            self._done(problem)

@@ -15,6 +15,22 @@ from corral.kafka.log.segment import Segment
 from corral.kafka.log.time_search import TimeSearch, first_position
 
 
+def find_cut(segment: Segment, offset: int) -> tuple[int, int]:
+    """The size and the end offset of a segment without the batches that have this offset or a later one.
+
+    It looks for the last batch that stays, because the next one may be damaged. Raises StorageError, OSError.
+    """
+    if offset <= segment.base_offset:
+        return 0, offset
+    found = segment.find(offset - 1)
+    if found is None:
+        return segment.size, offset
+    position, header = next(segment.headers(found[0]))
+    if header.last_offset < offset:
+        return position + header.size, offset
+    return position, min(offset, header.base_offset)
+
+
 class Segments:
     """At least one segment. The last one is the active one, to which batches are appended."""
 
@@ -95,11 +111,9 @@ class Segments:
         """
         # The last one first: after a crash in between, no record may follow a gap.
         self.remove(self._all[: self._index_of(offset) : -1], delay_ms)
-        found = self.active.find(offset)
-        if found is None:
-            return offset
-        position, first_offset, _ = found
-        active, end = self.active, min(offset, first_offset)
+        active = self.active
+        position, end = find_cut(active, offset)
+        # Also if nothing is cut: the indexes of a damaged segment may name batches that are gone.
         active.truncate(position)
         if active.has_aborted:
             active.has_aborted = transaction_index.truncate(

@@ -170,6 +170,8 @@ class LogDirectory:
             self._recovery_points.get(partition, 0),
             self._start_offsets.get(partition, 0),
             has_recovery_points=bool(self._recovery_points),
+            high_watermark=self._high_watermarks.get(partition, 0),
+            compacted_end=self._cleaned_offsets.get(partition, 0),
         )
 
     def restore(self, partition: PartitionKey, opened: PartitionLog) -> None:

@@ -155,6 +155,18 @@ def _partitions(broker: Broker) -> Iterator[Metric]:
         "failedisrupdates": broker.isr_requests.failures,
     }.items():
         yield Metric(f"kafka_server_replicamanager_{name}_total", COUNTER, [Sample(count)])
+    yield Metric(
+        "corral_log_damaged_segments",
+        GAUGE,
+        [Sample(len(broker.scrubber.damaged))],
+        "Segments with damaged batches that no other replica could replace yet.",
+    )
+    yield Metric(
+        "corral_log_repairs_total",
+        COUNTER,
+        [Sample(broker.scrubber.repairs)],
+        "Runs of damaged batches that were copied again from another replica.",
+    )
     yield _gauge("kafka_log_logmanager_offlinelogdirectorycount", len(offline))
     directories = [
         # Java shows the quotes, too.

@@ -34,6 +34,10 @@ class ReplicationSettings:
     replica_selector_class: str | None = setting("replica.selector.class", Text("the name of a class"), None)
     """Which replica consumers are sent to. None is the leader."""
     controller_socket_timeout_ms: int = setting("controller.socket.timeout.ms", _COUNT, 30_000)
+    replica_scrub_bytes_per_second: int = setting(
+        "replica.scrub.bytes.per.second", Whole(0, LONG_MAX, decimal_only=True), 20_000_000
+    )
+    """How fast replicated logs are checked for damage after a start, and repaired from other replicas. 0: never."""
 
     def __post_init__(self) -> None:
         admit(self)

@@ -34,6 +34,7 @@ from corral.kafka.replication.isr_requests import IsrRequests
 from corral.kafka.replication.journal import JournalLoader, TopicJournal
 from corral.kafka.replication.quotas import ReplicationQuotas
 from corral.kafka.replication.replicas import Replicas
+from corral.kafka.replication.scrubber import Scrubber
 from corral.kafka.replication.settings import RACK_AWARE
 from corral.kafka.security.acl_store import AclStore
 from corral.kafka.security.authorizer import Authorizer
@@ -216,6 +217,7 @@ class Broker:
             await self.socket_server.stop_authentication()
             self.logs.abandon()
             raise
+        self.scrubber.start(self.logs, self.metadata)
         self.is_started = True
 
     def _connect_to_others(self) -> None:
@@ -247,6 +249,7 @@ class Broker:
             self.links, settings, identity, self.clock, self.loop, self.replication_quotas.follower
         )
         self.replicas.on_leadership.append(self.fetchers.leadership_changed)
+        self.scrubber = Scrubber(self.replicas, self.links, self._machine, settings.replica_scrub_bytes_per_second)
         self.isr_requests = IsrRequests(
             lambda use: self.links.to(self.metadata.controller_id).connect(use),
             identity,
@@ -598,6 +601,7 @@ class Broker:
         self._isr_expiry.close()
         self.isr_requests.close()
         self.fetchers.close()
+        self.scrubber.close()
         self.controller_channel.close()
         self.links.close()
         self._group_timer.stop()

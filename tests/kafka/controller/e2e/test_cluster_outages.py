@@ -218,3 +218,22 @@ def test_the_elr_does_not_outlast_a_controller_that_ignores_it(tmp_path):
             await waits_for(cluster, 1, 3)
 
     run(test())
+
+
+def test_damage_that_the_start_does_not_read_is_repaired_from_another_replica(tmp_path):
+    async def test():
+        async with with_two_records(tmp_path) as cluster:
+            await until(lambda: cluster.brokers[2].replicas.find("t", 0).high_watermark == 2)
+            for broker_id in (3, 2, 1):
+                await cluster.stop(broker_id)
+            (segment,) = tmp_path.glob("logs-1/t-0/*.log")
+            intact = segment.read_bytes()
+            segment.write_bytes(intact[: len(BATCH) - 2] + b"b" + intact[len(BATCH) - 1 :])
+            await start(cluster, 1)
+            scrubber = cluster.brokers[1].scrubber
+            await until(lambda: scrubber.damaged)
+            await start(cluster, 2)
+            await until(lambda: scrubber.repairs)
+            assert (segment.read_bytes(), scrubber.damaged) == (intact, set())
+
+    run(test())

@@ -22,7 +22,9 @@ def report(text):
 
 
 CASES = {
-    "a clean stop is proof": ([(PREFIX, "111"), (COMPLETE, "11")], (1,), True),
+    "a clean stop is proof": ([(PREFIX, "12"), (COMPLETE, "11")], (1,), True),
+    "but its file may have been cut": ([(COMPLETE, "1"), (UNKNOWN, "11|")], (1,), True),
+    "a history that was given up stays so": ([(UNKNOWN, "...1"), (COMPLETE, "12")], (1,), True),
     "one killed replica is not": ([(LIKELY, "11"), (PREFIX, "1")], (0,), False),
     "two are": ([(LIKELY, "1"), (LIKELY, "11")], (1,), True),
     "equal logs are in sync": ([(PREFIX, "12"), (UNKNOWN, "12"), (PREFIX, "11")], (0, 1), False),

@@ -30,7 +30,7 @@ def test_a_flipped_bit_in_any_byte_is_found(tmp_path, damaged):
     for position in range(start, start + len(BATCH)):
         data = bytearray(b"".join(map(batch, range(6))))
         data[position] ^= 1
-        assert scrub(tmp_path / "log", data, 6, range(6)) == (start, len(BATCH)), position
+        assert scrub(tmp_path / str(position), data, 6, range(6)) == (start, len(BATCH)), position
 
 
 @pytest.mark.parametrize(

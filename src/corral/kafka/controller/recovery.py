@@ -51,6 +51,10 @@ class Replica(NamedTuple):
         is_deleted = offset <= max(self.log.start_offset, other.log.start_offset)
         return is_deleted or self._epoch_before(offset) == other._epoch_before(offset)
 
+    def continues(self, other: Replica) -> bool:
+        """Whether this log has all of the other. One with older epochs is left over from before an unclean election."""
+        return self.includes(other, other.log.end_offset) and not 0 <= self.end[0] < other.end[0]
+
 
 class Choice(NamedTuple):
     """The best of some replicas."""
@@ -84,10 +88,9 @@ def choose(replicas: Sequence[Replica]) -> Choice:
     candidates = [replica for replica in replicas if replica.integrity > Integrity.UNKNOWN]
     complete = [replica for replica in candidates if replica.integrity is Integrity.COMPLETE]
     best = _best(complete or candidates or replicas)
-    if not complete:
-        # A higher epoch proves nothing here: a deposed leader can keep a record of epoch 3 at an offset at which one
-        # of epoch 2 was committed later. But a log that continues the best candidate's loses nothing of it.
-        best = _best([replica for replica in replicas if replica.includes(best, best.log.end_offset)])
+    # A higher epoch alone proves nothing: a deposed leader can keep a record of epoch 3 at an offset at which one of
+    # epoch 2 was committed later. But a log that continues the best candidate's loses nothing of it.
+    best = _best([replica for replica in replicas if replica.continues(best)])
     equal = [replica.broker for replica in replicas if replica is not best and replica.end == best.end]
     likely = sum(replica.integrity is Integrity.LIKELY for replica in candidates)
     return Choice((best.broker, *equal), is_proven=bool(complete) or likely > 1)

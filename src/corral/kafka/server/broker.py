@@ -506,7 +506,7 @@ class Broker:
             ApiVersionsHandlers(member.cluster_id, node_id, member.peers, VERSIONS),
             ConsumerGroupHandlers(authorizer, clock, groups),
             ControllerHandlers(self.controller, entity_configs, self.links, metadata, topics, self.zookeeper),
-            ControllerMessageHandlers(self.controller, self._controller_messages),
+            ControllerMessageHandlers(self.controller, self._controller_messages, entity_configs),
             DelegationTokenHandlers(authorizer, clock, self.config.network, self._machine.nonce, self.tokens),
             DeleteRecordsHandlers(loop, metadata, self.replicas, self.tiers),
             DescribeConfigsHandlers(group_configs, metadata, node_id, topic_configs),

@@ -9,7 +9,12 @@ from contextlib import asynccontextmanager
 import pytest
 
 from corral.kafka.metadata.znodes import CONTROLLER_EPOCH, PartitionState, state_path
-from corral.kafka.protocol.messages.topics import ElectLeadersRequest
+from corral.kafka.protocol.messages.topics import (
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreateTopicsRequest,
+    ElectLeadersRequest,
+)
 from corral.kafka.records.batch import Record, build_batch
 from corral.system.disk.filesystem import FileSystem
 from tests.support.kafka.broker_cluster import broker_cluster
@@ -235,5 +240,20 @@ def test_damage_that_the_start_does_not_read_is_repaired_from_another_replica(tm
             await start(cluster, 2)
             await until(lambda: scrubber.repairs)
             assert (segment.read_bytes(), scrubber.damaged) == (intact, set())
+
+    run(test())
+
+
+def test_a_new_replica_has_the_settings_of_its_topic_before_the_notification(tmp_path):
+    async def test():
+        async with broker_cluster(tmp_path, brokers=2) as cluster:
+            await cluster.brokers[2].member.entity_configs.stop()
+            seen = []
+            cluster.brokers[2].replicas.on_leadership.append(lambda new: seen.append(new.log.config.flush_messages))
+            configs = [CreatableTopicConfig(name="flush.messages", value="1")]
+            topic = CreatableTopic(name="t", num_partitions=1, replication_factor=2, configs=configs)
+            await cluster.ask_controller(CreateTopicsRequest(topics=[topic], timeout_ms=60_000), 4)
+            await until(lambda: seen)
+            assert seen[0] == 1
 
     run(test())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
@@ -16,11 +17,15 @@ from corral.kafka.protocol.messages.brokers import (
 )
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable
+
     from corral.kafka.controller.controller import Controller
+    from corral.kafka.metadata.entity_configs import EntityConfigs
     from corral.kafka.protocol.schema import Message
     from corral.kafka.server.controller_messages import ControllerMessages
     from corral.kafka.server.requests.request import Request
 
+_ControllerMessage = LeaderAndIsrRequest | UpdateMetadataRequest | StopReplicaRequest
 _RESPONSES: Final = {
     LeaderAndIsrRequest: LeaderAndIsrResponse,
     UpdateMetadataRequest: UpdateMetadataResponse,
@@ -38,15 +43,37 @@ class ControllerMessageHandlers:
 
     controller: Controller
     controller_messages: ControllerMessages
+    entity_configs: EntityConfigs
 
-    def handle(
-        self, request: Request, message: LeaderAndIsrRequest | UpdateMetadataRequest | StopReplicaRequest
-    ) -> None:
+    def handle(self, request: Request, message: _ControllerMessage) -> Awaitable[None] | None:
         """Do what the controller says, unless the message was meant for this broker before its last start."""
+        if isinstance(message, LeaderAndIsrRequest) and (topics := self._new_topics(message)):
+            return self._apply_with_settings(request, message, topics)
+        self._apply(request, message)
+        return None
+
+    def _new_topics(self, message: LeaderAndIsrRequest) -> list[str]:
+        replicas = self.controller_messages.replicas
+        return [
+            topic.topic_name
+            for topic in message.topic_states
+            if replicas.topic_name(topic.topic_id) is None and any(state.is_new for state in topic.partition_states)
+        ]
+
+    async def _apply_with_settings(self, request: Request, message: LeaderAndIsrRequest, topics: list[str]) -> None:
+        """The message can overtake the notification about ``min.insync.replicas`` or ``flush.messages`` of a topic."""
+        reads = [self.entity_configs.refresh(f"topics/{topic}") for topic in topics]
+        if any(await asyncio.gather(*reads, return_exceptions=True)):
+            # The controller repeats only a request without a response.
+            request.connection.close()
+        else:
+            self._apply(request, message)
+
+    def _apply(self, request: Request, message: _ControllerMessage) -> None:
         controller = self.controller
         if controller.broker_epoch < 0 <= message.broker_epoch:
             # Only the registration tells which of the two it is.
-            controller.when_registered(lambda: self.handle(request, message))
+            controller.when_registered(lambda: self._apply(request, message))
             return
         if -1 < message.broker_epoch < controller.broker_epoch:
             request.reply(_RESPONSES[type(message)](error_code=ErrorCode.STALE_BROKER_EPOCH))

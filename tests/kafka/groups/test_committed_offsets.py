@@ -12,6 +12,7 @@ from corral.kafka.groups.ports import Caller
 from corral.kafka.groups.records import decode_record
 from corral.kafka.groups.stored import OffsetCommitKey, OffsetCommitValue
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
 from corral.kafka.protocol.messages.groups import DescribeGroupsRequest, LeaveGroupRequest
 from corral.kafka.protocol.messages.offsets import (
     OffsetCommitRequest,
@@ -25,6 +26,7 @@ from corral.kafka.protocol.messages.offsets import (
     OffsetFetchRequestTopic,
     OffsetFetchRequestTopics,
 )
+from corral.kafka.protocol.messages.streams_groups import StreamsGroupHeartbeatRequest, Subtopology, Topology
 from corral.kafka.protocol.messages.transactions import (
     TxnOffsetCommitRequest,
     TxnOffsetCommitRequestPartition,
@@ -198,6 +200,104 @@ def test_offsets_expire_a_week_after_the_last_member_has_left() -> None:
     groups.pass_time(DAY_MS + 3_600_000)
     assert fetch(groups) == -1
     assert state(groups) == "Dead"
+
+
+def with_offsets() -> Groups:
+    groups = Groups(offsets_retention_check_interval_ms=100, group_streams_initial_rebalance_delay_ms=0)
+    commit(groups, 1)
+    commit(groups, 1, topic="u")
+    return groups
+
+
+def after_days(groups: Groups, days: int) -> tuple[int, int]:
+    """The offsets of both topics after a check. Only the wall clock moves that far, so sessions last."""
+    groups.ahead_ms += days * DAY_MS
+    groups.pass_time(100)
+    return fetch(groups), fetch(groups, "u")
+
+
+def test_nothing_expires_before_a_classic_group_is_stable() -> None:
+    groups = with_offsets()
+    joined = groups.join(metadata=SUBSCRIPTION)
+    assert after_days(groups, 8) == (1, 1)
+    assert delete(groups) == (0, ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC)
+    groups.pass_time(3000)
+    assert after_days(groups, 8) == (1, 1)
+    groups.sync(joined[0])
+    assert after_days(groups, 0) == (1, -1)
+
+
+@pytest.mark.parametrize("fields", [{"protocol_type": "connect", "metadata": SUBSCRIPTION}, {"metadata": b""}])
+def test_nothing_expires_while_subscriptions_are_not_understood(fields: dict[str, Any]) -> None:
+    groups = with_offsets()
+    groups.form(1, **fields)
+    assert after_days(groups, 8) == (1, 1)
+
+
+def test_a_static_member_that_returns_with_other_topics_keeps_their_offsets() -> None:
+    groups = with_offsets()
+    groups.form(1, instance_id="i", metadata=SUBSCRIPTION.replace(b"t", b"u"))
+    groups.join(instance_id="i", metadata=SUBSCRIPTION)
+    assert after_days(groups, 8)[0] == 1
+
+
+@pytest.mark.parametrize("is_restarted", [False, True])
+@pytest.mark.parametrize("kind", ["names", "pattern", "streams", "streams without a source"])
+def test_old_offsets_outlast_the_last_member_by_a_week(kind: str, *, is_restarted: bool) -> None:
+    groups = with_offsets()
+    request: Any = ConsumerGroupHeartbeatRequest(subscribed_topic_names=["t"], topic_partitions=[])
+    method = "consumer_group_heartbeat"
+    if kind == "pattern":
+        request = ConsumerGroupHeartbeatRequest(subscribed_topic_regex="t.*", topic_partitions=[])
+        del groups.topics.topics["t"]  # this broker hears of the topic late
+    elif kind != "names":
+        part = Subtopology(subtopology_id="0", source_topics=["t"] if kind == "streams" else ["t", "missing"])
+        request = StreamsGroupHeartbeatRequest(process_id="p", topology=Topology(subtopologies=[part]))
+        request.active_tasks = request.standby_tasks = request.warmup_tasks = []
+        method = "streams_group_heartbeat"
+    request.group_id, request.member_id, request.rebalance_timeout_ms = "g", "m", 60_000
+    assert groups.call(method, request, 1).error_code == 0
+    if is_restarted:
+        groups.restart()
+    kept, unread = after_days(groups, 8)
+    assert kept == 1
+    assert unread == -1 or kind == "streams without a source"
+    assert groups.call(method, type(request)(group_id="g", member_id="m", member_epoch=-1), 1).error_code == 0
+    if is_restarted:
+        groups.restart()
+    assert after_days(groups, 6)[0] == 1
+    assert after_days(groups, 1) == (-1, -1)
+
+
+def test_an_offset_that_is_set_for_an_empty_group_lasts_a_week() -> None:
+    groups = with_offsets()
+    groups.form(1, metadata=SUBSCRIPTION)
+    groups.pass_time(20_000)
+    after_days(groups, 6)
+    commit(groups, 2)
+    assert after_days(groups, 2) == (2, -1)
+
+
+@pytest.mark.parametrize("is_check_first", [False, True])
+@pytest.mark.parametrize("is_transactional", [False, True])
+def test_expiry_spares_a_commit_that_is_being_replicated(*, is_check_first: bool, is_transactional: bool) -> None:
+    groups = with_offsets()
+    groups.journal.is_slow = True
+    groups.ahead_ms = 8 * DAY_MS
+    groups.pass_time(100 * is_check_first)
+    if is_transactional:
+        topic = TxnOffsetCommitRequestTopic(name="t", partitions=[TxnOffsetCommitRequestPartition(committed_offset=2)])
+        groups.start(
+            "offsets.commit_transactional", TxnOffsetCommitRequest(group_id="g", producer_id=5, topics=[topic])
+        )
+    else:
+        groups.start("offsets.commit", commit_request(2))
+    groups.pass_time(100)
+    groups.journal.finish()
+    for _ in range(2):
+        groups.coordinator.complete_transaction(0, 5, is_committed=True)
+        assert (fetch(groups), fetch(groups, "u")) == (2, -1)
+        groups.restart()
 
 
 @pytest.mark.parametrize("jump_ms", [-3_600_000, 3_600_000])

@@ -92,7 +92,7 @@ class Server(Groups):
 
     def state(self):
         offsets = {
-            (group.group_id, group.offsets.writes, topic, partition): committed._replace(order=0)
+            (group.group_id, len(group.offsets.newest_writes()), topic, partition): committed._replace(order=0)
             for group in self.coordinator.all_groups()
             for topic, partition, committed in group.offsets
         }

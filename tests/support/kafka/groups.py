@@ -47,6 +47,7 @@ class MemoryJournal:
     """Keeps what is written. Writes end at once, unless ``is_slow``; they fail while ``error`` is set."""
 
     def __init__(self) -> None:
+        self.wall_ms = lambda: 0
         self.batches: list[bytes] = []
         self.start_offset = 0
         """Offset of the first batch, if each has one record."""
@@ -56,7 +57,9 @@ class MemoryJournal:
 
     def append(self, partition: int, records: Any, done: Any) -> None:
         self.append_batch(
-            partition, build_batch(Record(index, 0, key, value) for index, (key, value) in enumerate(records)), done
+            partition,
+            build_batch(Record(index, self.wall_ms(), key, value) for index, (key, value) in enumerate(records)),
+            done,
         )
 
     def append_batch(self, partition: int, batch: bytes, done: Any) -> None:
@@ -90,6 +93,7 @@ class Groups:
         self.topics = topics or Topics(t=4, u=2)
         self.config = GroupConfig(**config)
         self.journal = MemoryJournal()
+        self.journal.wall_ms = lambda: self.now_ms + self.ahead_ms
         self.random = random.Random(seed)
         self.now_ms = 1_000_000
         self.ahead_ms = 0

@@ -76,8 +76,16 @@ class Group:
         return not self.has_members and self.offsets.is_empty
 
     def is_subscribed_to(self, topic: str) -> bool:
-        """Whether a member reads the topic, so that its offsets must be kept."""
+        """Whether a member may be reading the topic. A subscription that is not understood includes every topic."""
         raise NotImplementedError
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether no member is joining or being assigned, and all have said what they read.
+
+        Offsets expire only then.
+        """
+        return not self.has_members
 
     def check_commit(
         self, member_id: str, instance_id: str | None, epoch: int, now_ms: int, *, version: int, is_transactional: bool
@@ -102,10 +110,6 @@ class Group:
     def check_fetch(self, member_id: str | None, epoch: int) -> ErrorCode:
         """Whether a member may read the offsets."""
         return ErrorCode.NONE
-
-    def offsets_expire_from(self) -> int | None:
-        """Since when the group needs its offsets no more, by the wall clock; None if each commit counts."""
-        return None
 
     def start_timers(self, now_ms: int) -> None:
         """The group was loaded: give each member a new session timeout."""

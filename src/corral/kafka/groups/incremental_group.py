@@ -119,6 +119,7 @@ class IncrementalGroup(Group, Generic[Member, Item]):
     def remove_member(self, member: Member) -> list[StoredRecord]:
         """Forget a member. Returns the records that delete it, without those of the new epoch."""
         del self.members[member.member_id]
+        self.offsets.used_ms = self._context.wall_ms()
         self.target.pop(member.member_id, None)
         self._cancel_timers(member.member_id)
         return deletion(self._member_keys(member.member_id))

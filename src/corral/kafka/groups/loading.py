@@ -32,6 +32,8 @@ class LoadedGroups:
         self._reader = OffsetReader()
         self._metadata: dict[str, dict[tuple[object, ...], StoredRecord]] = {}
         """The records of each group apart from offsets, by the fields of their keys."""
+        self._changed_ms: dict[str, int] = {}
+        """When the last of these records was written. In a group without members, it says that the last one left."""
         self.transactions: dict[int, set[str]] = {}
         """The groups to which open transactions have committed offsets, by producer id."""
 
@@ -50,7 +52,7 @@ class LoadedGroups:
                 if key[:2] in OFFSET_TYPES:
                     self._add_offset(key, record.value, producer_id, order)
                 else:
-                    self._add_metadata(key, record.value)
+                    self._add_metadata(key, record.value, record.timestamp)
             except ProtocolError as error:
                 _log.warning("Skipped the record at offset %d of __consumer_offsets: %s", record.offset, error)
 
@@ -60,20 +62,21 @@ class LoadedGroups:
         if offsets is None:
             offsets = self._offsets[group_id] = CommittedOffsets()
         if committed is None:
-            offsets.delete(topic, partition)
+            offsets.delete(topic, partition, order)
         elif producer_id == NO_PRODUCER:
             offsets.put(topic, partition, committed)
         else:
             offsets.put_pending(producer_id, topic, partition, committed)
             self.transactions.setdefault(producer_id, set()).add(group_id)
 
-    def _add_metadata(self, encoded_key: bytes, encoded_value: bytes | None) -> None:
+    def _add_metadata(self, encoded_key: bytes, encoded_value: bytes | None, timestamp: int) -> None:
         decoded = decode_record(encoded_key, encoded_value)
         if decoded is None:
             return
         key, value = decoded
         fields = tuple(getattr(key, name) for name in type(key)._fields)
         group_id = str(fields[0])
+        self._changed_ms[group_id] = timestamp
         records = self._metadata.setdefault(group_id, {})
         if value is None:
             records.pop((type(key), *fields), None)
@@ -92,6 +95,7 @@ class LoadedGroups:
             records = list(self._metadata.get(group_id, {}).values())
             if not records and offsets.is_empty:
                 continue
+            offsets.used_ms = self._changed_ms.get(group_id, 0)
             yield _group(group_id, context, offsets, records)
 
 

@@ -72,7 +72,10 @@ class SubscribedTopics:
         }
 
     def __contains__(self, topic: str) -> bool:
-        return any(topic in self.names(subscription) for subscription in self._subscriptions)
+        """Whether a subscription names or matches the topic, also if it is new or an ACL hides it for now."""
+        return any(topic in each.names for each in self._subscriptions) or any(
+            topic in known or matching_topics(pattern, [topic]) for pattern, known in self._matches.items()
+        )
 
     def have_changed(self, version: int) -> bool:
         """Whether the topics are others than at the last :meth:`remember`. ``version`` grows with every change."""

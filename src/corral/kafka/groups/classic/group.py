@@ -74,7 +74,6 @@ class ClassicGroup(Group):
         """Number of members that wait for the next generation."""
         self._unsynced: set[str] = set()
         """Members of this generation that have not asked for their assignment."""
-        self._topics: set[str] = set()
         self._initial_delay_left_ms: int | None = None
         """By how much the delay of the first rebalance may still grow; None when all members are waited for."""
         self._has_new_member = False
@@ -98,7 +97,14 @@ class ClassicGroup(Group):
         return super().is_unused and not self._pending
 
     def is_subscribed_to(self, topic: str) -> bool:
-        return topic in self._topics
+        if self._protocol_type != CONSUMER_PROTOCOL:
+            return self.has_members
+        return any(topics is None or topic in topics for topics in self.members.subscriptions())
+
+    @property
+    def is_settled(self) -> bool:
+        is_at_rest = self.state in (ClassicState.EMPTY, ClassicState.STABLE) and not self._pending
+        return is_at_rest and all(self.members.subscriptions())
 
     def describe(self) -> DescribedGroup:
         """For DescribeGroups. Only a stable group has an assignor to show."""
@@ -371,7 +377,6 @@ class ClassicGroup(Group):
         self._context.timers.cancel((self.group_id, _JOIN))
         self._initial_delay_left_ms = None
         self.generation += 1
-        self._topics = self.members.subscribed_topics() if self._protocol_type == CONSUMER_PROTOCOL else set()
         if not self.members:
             self.protocol_name = None
             self._leader = None
@@ -401,7 +406,7 @@ class ClassicGroup(Group):
 
     def _change_state(self, state: ClassicState) -> None:
         self.state = state
-        self.state_since_ms = self._context.wall_ms()
+        self.state_since_ms = self.offsets.used_ms = self._context.wall_ms()
 
     # SyncGroup
 
@@ -568,11 +573,6 @@ class ClassicGroup(Group):
         self._keep_alive(member, now_ms)
         return True
 
-    def offsets_expire_from(self) -> int | None:
-        if self.state is ClassicState.EMPTY and self._protocol_type and self.state_since_ms >= 0:
-            return self.state_since_ms
-        return None
-
     # Storage
 
     def _store(self, done: Callable[[ErrorCode], None], assignments: dict[str, bytes] | None = None) -> None:
@@ -599,7 +599,6 @@ class ClassicGroup(Group):
         self.state_since_ms = value.current_state_timestamp
         self.state = ClassicState.STABLE if value.members else ClassicState.EMPTY
         self.members = ClassicMembers.from_stored(value)
-        self._topics = self.members.subscribed_topics() if self._protocol_type == CONSUMER_PROTOCOL else set()
 
     def adopt(self, members: Iterable[ClassicMember], generation: int) -> None:
         """Take over the members of a consumer group, as a stable generation."""
@@ -610,7 +609,6 @@ class ClassicGroup(Group):
             self.members.add(member)
         self.protocol_name = self.members.elect_protocol()
         self._leader = next(iter(self.members), None)
-        self._topics = self.members.subscribed_topics() if self._protocol_type == CONSUMER_PROTOCOL else set()
 
     def start_timers(self, now_ms: int) -> None:
         for member in self.members.values():

@@ -22,9 +22,12 @@ class ClassicMembers(dict[str, ClassicMember]):
         """Member ids by instance id."""
         self._supported: Counter[str] = Counter()
         """How many members support each assignor."""
+        self._subscriptions: set[frozenset[str] | None] = set()
+        """The cached result of :meth:`subscriptions`."""
 
     def add(self, member: ClassicMember) -> None:
         """Add a member, or replace the one of the same id."""
+        self._subscriptions.clear()
         self[member.member_id] = member
         if member.instance_id is not None:
             self.static[member.instance_id] = member.member_id
@@ -32,6 +35,7 @@ class ClassicMembers(dict[str, ClassicMember]):
 
     def remove(self, member: ClassicMember) -> None:
         """Forget a member."""
+        self._subscriptions.clear()
         del self[member.member_id]
         if member.instance_id is not None:
             self.static.pop(member.instance_id, None)
@@ -40,6 +44,7 @@ class ClassicMembers(dict[str, ClassicMember]):
     def update_from(self, message: JoinGroupRequest, member: ClassicMember) -> None:
         """Take over what a member says when it joins again."""
         self._supported.subtract({name for name, _ in member.protocols})
+        self._subscriptions.clear()
         member.update(message)
         self._supported.update({name for name, _ in member.protocols})
 
@@ -74,17 +79,12 @@ class ClassicMembers(dict[str, ClassicMember]):
         """How long a rebalance waits for members."""
         return max((member.rebalance_timeout_ms for member in self.values()), default=0)
 
-    def subscribed_topics(self) -> set[str]:
-        """What the members of a group of consumers read."""
-        topics: set[str] = set()
-        protocol = self.elect_protocol()
-        for member in self.values():
-            try:
-                topics.update(read_subscription(member.metadata(protocol)).topics)
-            except ProtocolError:
-                # Only a group that another broker has stored can have one: JoinGroup refuses it.
-                continue
-        return topics
+    def subscriptions(self) -> set[frozenset[str] | None]:
+        """The different sets of topics that consumers read. None stands for a subscription that is not readable."""
+        if not self._subscriptions:
+            protocol = self.elect_protocol()
+            self._subscriptions = {_topics(member.metadata(protocol)) for member in self.values()}
+        return self._subscriptions
 
     def as_stored(self, protocol: str | None, assignments: Mapping[str, bytes] | None) -> list[MemberMetadata]:
         """The members with these assignments, or with those that they have."""
@@ -120,3 +120,11 @@ class ClassicMembers(dict[str, ClassicMember]):
                 )
             )
         return members
+
+
+def _topics(metadata: bytes) -> frozenset[str] | None:
+    try:
+        return frozenset(read_subscription(metadata).topics)
+    except ProtocolError:
+        # Only a group that another broker has stored can have one: JoinGroup refuses it.
+        return None

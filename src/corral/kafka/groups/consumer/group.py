@@ -58,6 +58,12 @@ class ConsumerGroup(ReconcilingGroup[ConsumerMember, TopicIdPartition]):
     def is_subscribed_to(self, topic: str) -> bool:
         return topic in self._topics
 
+    @property
+    def is_settled(self) -> bool:
+        return self.state_name in ("Empty", "Stable") and all(
+            each.topics or each.pattern for each in self.members.values()
+        )
+
     def describe(self) -> DescribedConsumerGroup:
         """For ConsumerGroupDescribe."""
         return DescribedConsumerGroup(

@@ -35,8 +35,10 @@ class CommittedOffsets:
         self._open: dict[int, dict[PartitionKey, CommittedOffset]] = {}
         """Offsets of open transactions, by producer id."""
         self._unstable: Counter[PartitionKey] = Counter()
-        self.writes = 0
-        """Number of commits that are being replicated."""
+        self._writes: dict[int, list[Accepted]] = {}
+        """The commits that are being replicated, by their ``id``."""
+        self.used_ms = 0
+        """For a group without members: when the last one left, by the wall clock. It outlasts a change of protocol."""
 
     def __iter__(self) -> Iterator[tuple[str, int, CommittedOffset]]:
         for topic, partitions in self.by_topic.items():
@@ -46,7 +48,7 @@ class CommittedOffsets:
     @property
     def is_empty(self) -> bool:
         """Whether nothing is committed, being written, or part of an open transaction."""
-        return not self.by_topic and not self._open and not self.writes
+        return not self.by_topic and not self._open and not self._writes
 
     def get(self, topic: str, partition: int) -> CommittedOffset | None:
         partitions = self.by_topic.get(topic)
@@ -61,10 +63,10 @@ class CommittedOffsets:
 
     def begin_write(self, accepted: list[Accepted], done: Callable[[ErrorCode], None]) -> Callable[[ErrorCode], None]:
         """Returns what the journal has to call when it has written the offsets. They count from then on."""
-        self.writes += 1
+        self._writes[id(accepted)] = accepted
 
         def stored(error: ErrorCode) -> None:
-            self.writes -= 1
+            del self._writes[id(accepted)]
             if not error:
                 for topic, partition, committed in accepted:
                     self.put(topic, partition, committed)
@@ -72,18 +74,24 @@ class CommittedOffsets:
 
         return stored
 
-    def delete(self, topic: str, partition: int) -> None:
-        """Forget an offset, also those that open transactions have for the partition."""
-        partitions = self.by_topic.get(topic)
-        if partitions is not None:
-            partitions.pop(partition, None)
-            if not partitions:
+    def newest_writes(self) -> dict[PartitionKey, int]:
+        """The order of each partition's last commit that is being replicated, or is part of an open transaction."""
+        writes = [(each.order, (topic, index)) for some in self._writes.values() for topic, index, each in some]
+        writes += [(each.order, key) for pending in self._open.values() for key, each in pending.items()]
+        return {key: order for order, key in sorted(writes)}
+
+    def delete(self, topic: str, partition: int, order: int) -> None:
+        """Apply a tombstone: forget the offsets that were written before it, also those of open transactions."""
+        key = topic, partition
+        known = self.get(topic, partition)
+        if known is not None and known.order <= order:
+            del self.by_topic[topic][partition]
+            if not self.by_topic[topic]:
                 del self.by_topic[topic]
-        if (topic, partition) in self._unstable:
+        if key in self._unstable:
             for producer_id, pending in list(self._open.items()):
-                if pending.pop((topic, partition), None) and not pending:
-                    del self._open[producer_id]
-            del self._unstable[(topic, partition)]
+                if key in pending and pending[key].order <= order:
+                    self.undo_pending(producer_id, topic, partition, pending[key], None)
 
     # Transactions
 

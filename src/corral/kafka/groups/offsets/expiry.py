@@ -27,7 +27,7 @@ _TOMBSTONE_US: Final = 10
 _OFFSET_US: Final = 3
 _OFFSETS_AT_ONCE: Final = 250
 
-_Select: TypeAlias = Callable[[Group, PartitionKey, CommittedOffset], bool]
+_Select: TypeAlias = Callable[[Group, Mapping[PartitionKey, CommittedOffset]], list[PartitionKey]]
 
 
 class OffsetExpiry:
@@ -45,7 +45,7 @@ class OffsetExpiry:
         if not self._context.timers.is_running(_TIMER):
             deadline_ms = now_ms + self._context.config.offsets_retention_check_interval_ms
             self._context.timers.start(
-                _TIMER, deadline_ms, partial(self._take_turn, _TIMER, self._walk(self._has_expired, _EXPIRED))
+                _TIMER, deadline_ms, partial(self._take_turn, _TIMER, self._walk(self._expired, _EXPIRED))
             )
 
     def topics_deleted(self, names: Iterable[str]) -> None:
@@ -76,7 +76,7 @@ class OffsetExpiry:
                 if self._registry.find(group_id) is not group:
                     break
                 # The offsets are looked up again, because the group may have committed since the last turn.
-                offsets = [key for key in some if (found := group.offsets.get(*key)) and select(group, key, found)]
+                offsets = select(group, {key: found for key in some if (found := group.offsets.get(*key))})
                 if offsets:
                     log.info("deleting %d committed offsets of group %r: %s", len(offsets), group_id, reason)
                     self._forget(group, offsets)
@@ -85,17 +85,23 @@ class OffsetExpiry:
     def _walk_for_deleted(self) -> Steps[None]:
         while self._deleted:
             deleted, self._deleted = self._deleted, {}
-            yield from self._walk(partial(_is_of_deleted_topic, deleted), _DELETED)
+            yield from self._walk(partial(_of_deleted_topics, deleted), _DELETED)
 
-    def _has_expired(self, group: Group, key: PartitionKey, committed: CommittedOffset) -> bool:
-        if group.has_members and group.is_subscribed_to(key[0]):
-            return False
-        expires_ms = committed.expire_timestamp
-        if expires_ms < 0:
-            unused_since_ms = group.offsets_expire_from()
-            since_ms = committed.commit_timestamp if unused_since_ms is None else unused_since_ms
-            expires_ms = since_ms + self._context.config.offsets_retention_minutes * _MINUTE_MS
-        return self._context.wall_ms() >= expires_ms and group.offsets.is_stable(*key)
+    def _expired(self, group: Group, offsets: Mapping[PartitionKey, CommittedOffset]) -> list[PartitionKey]:
+        """The offsets that are old, and that provably no member reads and no client is replacing."""
+        now_ms = self._context.wall_ms()
+        old = [key for key, committed in offsets.items() if now_ms >= self._expires_ms(group, committed)]
+        if not old or not group.is_settled:
+            return []
+        read = set(filter(group.is_subscribed_to, {topic for topic, _ in old}))
+        writes = group.offsets.newest_writes()
+        return [key for key in old if key[0] not in read and key not in writes]
+
+    def _expires_ms(self, group: Group, committed: CommittedOffset) -> int:
+        if committed.expire_timestamp >= 0:
+            return committed.expire_timestamp
+        since_ms = max(committed.commit_timestamp, 0 if group.has_members else group.offsets.used_ms)
+        return since_ms + self._context.config.offsets_retention_minutes * _MINUTE_MS
 
     def _forget(self, group: Group, offsets: list[PartitionKey]) -> None:
         """Delete offsets, and the group if it was only there for them."""
@@ -114,9 +120,13 @@ class OffsetExpiry:
             self._context.write(group.group_id, group.deletions(), unattended)
 
 
-def _is_of_deleted_topic(deleted: Mapping[str, int], _: Group, key: PartitionKey, committed: CommittedOffset) -> bool:
+def _of_deleted_topics(
+    deleted: Mapping[str, int], group: Group, offsets: Mapping[PartitionKey, CommittedOffset]
+) -> list[PartitionKey]:
     """A later commit belongs to a new topic of the same name, and stays."""
-    return committed.order < deleted.get(key[0], 0)
+    keys = [key for key, committed in offsets.items() if committed.order < deleted.get(key[0], 0)]
+    writes = group.offsets.newest_writes() if keys else {}
+    return [key for key in keys if writes.get(key, 0) < deleted[key[0]]]
 
 
 _TIMER: Final = "expiry of offsets"

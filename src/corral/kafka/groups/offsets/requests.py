@@ -352,11 +352,12 @@ class OffsetRequests:
     def forget(self, group: Group, keys: Sequence[PartitionKey], done: Callable[[ErrorCode], None]) -> None:
         """Delete committed offsets, given as topics and partitions."""
         offsets = group.offsets
+        order = self._registry.next_order()
 
         def stored(error: ErrorCode) -> None:
             if not error:
                 for topic, partition in keys:
-                    offsets.delete(topic, partition)
+                    offsets.delete(topic, partition, order)
             done(error)
 
         deletions = encode_offsets(group.group_id, [(topic, partition, None) for topic, partition in keys])

@@ -29,6 +29,7 @@ from corral.kafka.groups.streams.stored import (
 )
 from corral.kafka.groups.streams.tasks import NO_TASKS, Role, Task, TaskId, Tasks, Work, Worker, assign_tasks
 from corral.kafka.groups.streams.topology import Plan, plan
+from corral.kafka.groups.topic_patterns import matching_topics
 from corral.kafka.protocol.messages.streams_groups import (
     DescribedStreamsGroup,
     DescribedSubtopology,
@@ -84,7 +85,22 @@ class StreamsGroup(ReconcilingGroup[StreamsMember, Task]):
         return "NotReady" if self.members and self.plan.problem else super().state_name
 
     def is_subscribed_to(self, topic: str) -> bool:
-        return any(topic in part.sources for part in self.plan.parts.values())
+        if not self.members or self.topology is None:
+            return self.has_members
+        # The plan cannot tell: it is empty while a topic is missing, and after a load until the first heartbeat.
+        return any(
+            topic in each.source_topics
+            or any(topic == source.name for source in each.repartition_source_topics)
+            or any(matching_topics(pattern, [topic]) for pattern in each.source_topic_regex)
+            for each in self.topology.subtopologies
+        )
+
+    @property
+    def is_settled(self) -> bool:
+        # A member with an older topology may read other topics.
+        epoch = None if self.topology is None else self.topology.epoch
+        is_current = all(each.topology_epoch == epoch for each in self.members.values())
+        return is_current and self.state_name in ("Empty", "Stable")
 
     def describe(self) -> DescribedStreamsGroup:
         """For StreamsGroupDescribe."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.brokers import (
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
     from corral.kafka.controller.controller import Controller
     from corral.kafka.metadata.entity_configs import EntityConfigs
+    from corral.kafka.metadata.peer_features import Connection
     from corral.kafka.protocol.schema import Message
     from corral.kafka.server.controller_messages import ControllerMessages
     from corral.kafka.server.requests.request import Request
@@ -65,7 +66,7 @@ class ControllerMessageHandlers:
         reads = [self.entity_configs.refresh(f"topics/{topic}") for topic in topics]
         if any(await asyncio.gather(*reads, return_exceptions=True)):
             # The controller repeats only a request without a response.
-            request.connection.close()
+            cast("Connection", request.connection).close()
         else:
             self._apply(request, message)
 

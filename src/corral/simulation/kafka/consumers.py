@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 GROUP: Final = "readers"
 SESSION_TIMEOUT_S: Final = 3.0
-_LEASE_S: Final = 0.9 * SESSION_TIMEOUT_S
+LEASE_S: Final = 0.9 * SESSION_TIMEOUT_S
 """A member that got no answer for so long must expect that its partitions belong to others. Clocks may drift."""
 _LEAVES: Final = -1
 _FENCED: Final = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.STALE_MEMBER_EPOCH})
@@ -96,6 +96,9 @@ class Member(KafkaClient):
                 await self._read(partition)
             await self.rest()
         self._release()
+        await self._leave()
+
+    async def _leave(self) -> None:
         coordinator = await self.routes.coordinator(GROUP)
         await coordinator.ask(self._make_heartbeat(_LEAVES), ConsumerGroupHeartbeatResponse)
 
@@ -121,19 +124,24 @@ class Member(KafkaClient):
             if not self.routes.passes(answer.error_code):
                 self.broke(Invariant.PROGRAM, f"{self._member_id} is refused: {ErrorCode(answer.error_code).name}")
             return True
-        if self.now >= sent_at + _LEASE_S:
+        if self.now >= sent_at + LEASE_S:
             # The answer waited for the replicas, and the partitions in it may belong to others by now: ask again.
             return True
         self._epoch = answer.member_epoch
+        assigned = set(self._positions)
         if answer.assignment is not None:
             assigned = {each for topic in answer.assignment.topic_partitions for each in topic.partitions}
-            self._release(keep=assigned)
-            for partition in sorted(assigned - self._positions.keys()):
-                self._take(partition)
-                self._positions[partition] = -1
-        for partition in self._positions:
-            self._ownership.owners[partition] = self._member_id, sent_at + _LEASE_S
+        self._own(assigned, sent_at)
         return True
+
+    def _own(self, assigned: set[int], since: float) -> None:
+        """The coordinator has confirmed these partitions, in response to a request that was sent at ``since``."""
+        self._release(keep=assigned)
+        for partition in sorted(assigned - self._positions.keys()):
+            self._take(partition)
+            self._positions[partition] = -1
+        for partition in self._positions:
+            self._ownership.owners[partition] = self._member_id, since + LEASE_S
 
     def _take(self, partition: int) -> None:
         owner, until = self._ownership.owners.get(partition, ("", 0.0))

@@ -51,7 +51,7 @@ def produce_request(
 ) -> ProduceRequest:
     """A request with one batch."""
     data = PartitionProduceData(index=partition, records=batch)
-    topic = TopicProduceData(name=TOPIC, topic_id=routes.topic_id, partition_data=[data])
+    topic = TopicProduceData(name=routes.topic, topic_id=routes.topic_id, partition_data=[data])
     return ProduceRequest(transactional_id=transactional_id, acks=acks, timeout_ms=5000, topic_data=[topic])
 
 

@@ -16,7 +16,6 @@ from corral.kafka.protocol.messages.data import (
     ListOffsetsTopic,
 )
 from corral.kafka.records.batch import BatchHeader, read_records
-from corral.simulation.kafka.testimony import TOPIC
 
 if TYPE_CHECKING:
     from corral.simulation.kafka.routes import Routes
@@ -24,6 +23,7 @@ if TYPE_CHECKING:
 
 _BYTES_MAX: Final = 20_000
 _LATEST: Final = -1
+_EARLIEST: Final = -2
 
 
 class Fetched(NamedTuple):
@@ -33,6 +33,8 @@ class Fetched(NamedTuple):
     next_offset: int
     """Where the next request begins."""
     error: ErrorCode
+    keys: tuple[bytes | None, ...] = ()
+    """One for each record."""
 
 
 async def fetch(routes: Routes, partition: int, offset: int, *, only_committed: bool) -> Fetched:
@@ -48,13 +50,14 @@ async def fetch(routes: Routes, partition: int, offset: int, *, only_committed: 
         max_wait_ms=0,
         min_bytes=1,
         isolation_level=int(only_committed),
-        topics=[FetchTopic(topic=TOPIC, topic_id=routes.topic_id, partitions=[wanted])],
+        topics=[FetchTopic(topic=routes.topic, topic_id=routes.topic_id, partitions=[wanted])],
     )
     answer = await leader.ask(request, FetchResponse)
     if answer.error_code or not answer.responses:
         return Fetched([], offset, ErrorCode(answer.error_code or ErrorCode.UNKNOWN_TOPIC_OR_PARTITION))
     (found,) = answer.responses[0].partitions
     records: Log = []
+    keys = []
     next_offset = offset
     aborted = sorted((each.first_offset, each.producer_id) for each in found.aborted_transactions or ())
     aborting: set[int] = set()
@@ -69,21 +72,31 @@ async def fetch(routes: Routes, partition: int, offset: int, *, only_committed: 
             for record in read_records(data[: header.size], header):
                 if record.offset >= offset:
                     records.append((record.offset, record.value or b""))
+                    keys.append(record.key)
         next_offset = header.last_offset + 1
         data = data[header.size :]
-    return Fetched(records, next_offset, ErrorCode(found.error_code))
+    return Fetched(records, next_offset, ErrorCode(found.error_code), tuple(keys))
 
 
 async def find_end(routes: Routes, partition: int, *, only_committed: bool) -> int:
     """Where the records end that may be read; -1 if the leader does not know yet. Raises UnavailableError."""
+    return await _list_offset(routes, partition, _LATEST, only_committed=only_committed)
+
+
+async def find_start(routes: Routes, partition: int) -> int:
+    """The log start offset; -1 after an error. Raises UnavailableError."""
+    return await _list_offset(routes, partition, _EARLIEST, only_committed=False)
+
+
+async def _list_offset(routes: Routes, partition: int, timestamp: int, *, only_committed: bool) -> int:
     leader = await routes.to_leader(partition)
     wanted = ListOffsetsPartition(
-        partition_index=partition, current_leader_epoch=routes.leader_epoch(partition), timestamp=_LATEST
+        partition_index=partition, current_leader_epoch=routes.leader_epoch(partition), timestamp=timestamp
     )
     request = ListOffsetsRequest(
         replica_id=-1,
         isolation_level=int(only_committed),
-        topics=[ListOffsetsTopic(name=TOPIC, partitions=[wanted])],
+        topics=[ListOffsetsTopic(name=routes.topic, partitions=[wanted])],
     )
     (found,) = (await leader.ask(request, ListOffsetsResponse)).topics[0].partitions
     if found.error_code:

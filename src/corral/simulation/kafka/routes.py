@@ -56,8 +56,9 @@ class Routes(KafkaClient):
         super().__init__(ClientProperties(), client_id, timeout_s=timeout_s, rng=rng)
         self.max_versions = NEWEST
         self._bootstrap = bootstrap
+        self.topic = TOPIC
         self.topic_id = b""
-        """Of the topic that all clients use, once it was found."""
+        """Empty until the topic was found."""
         self.partitions = range(0)
         """The most that the topic was seen to have."""
 
@@ -82,7 +83,7 @@ class Routes(KafkaClient):
 
     async def refresh(self) -> MetadataResponseTopic:
         """Ask some broker for the leaders of the topic."""
-        (topic,) = (await self.metadata([TOPIC])).topics
+        (topic,) = (await self.metadata([self.topic])).topics
         if not topic.error_code:
             self.topic_id = topic.topic_id
         self.partitions = range(max(len(self.partitions), len(topic.partitions)))
@@ -90,7 +91,7 @@ class Routes(KafkaClient):
 
     async def _wait_for(self, broker_id: Callable[[], int]) -> ClientConnection:
         while True:
-            if TOPIC not in self._fresh_topics:
+            if self.topic not in self._fresh_topics:
                 await self.refresh()
             if broker_id() in self._brokers:
                 return _simulated(await self.broker(broker_id()))
@@ -103,11 +104,11 @@ class Routes(KafkaClient):
 
     def leader_id(self, partition: int) -> int:
         """The leader that this client knows; -1 if there is none."""
-        return self.known_leader(TopicPartition(TOPIC, partition)).broker_id
+        return self.known_leader(TopicPartition(self.topic, partition)).broker_id
 
     def leader_epoch(self, partition: int) -> int:
         """The epoch of the leader that this client knows."""
-        return self.known_leader(TopicPartition(TOPIC, partition)).epoch
+        return self.known_leader(TopicPartition(self.topic, partition)).epoch
 
     async def to_controller(self) -> ClientConnection:
         """The controller, once there is one."""

@@ -8,6 +8,8 @@ from typing import Final
 
 TOPIC: Final = "events"
 PARTITIONS: Final = 3
+EXPIRED_AGE_MS: Final = 30 * 86_400_000
+"""Far beyond the default retention of records and offsets, whatever the clocks do."""
 INPUT: Final = 0
 """The partition that processors read. They write to the others."""
 

@@ -16,7 +16,7 @@ from corral.kafka.protocol.messages.topics import (
 )
 from corral.simulation.kafka.invariants import Invariant
 from corral.simulation.kafka.routes import RETRY_S, Routes
-from corral.simulation.kafka.testimony import PARTITIONS, TOPIC
+from corral.simulation.kafka.testimony import PARTITIONS
 from corral.simulation.world.computer import EPOCH_MS
 from corral.simulation.world.loop import Loop
 
@@ -67,6 +67,8 @@ class KafkaClient(ABC):
         self.is_stopping = False
         self._brokers = brokers
         self._topic = topic
+        self.topic_partitions = PARTITIONS
+        self.topic_settings: dict[str, str] = {}
         self.routes: Routes
         """Set by each start."""
         self._trace = trace
@@ -168,10 +170,11 @@ class KafkaClient(ABC):
             if found.error_code:
                 plan = self._topic
                 topic = CreatableTopic(
-                    name=TOPIC,
-                    num_partitions=PARTITIONS,
+                    name=self.routes.topic,
+                    num_partitions=self.topic_partitions,
                     replication_factor=plan.replicas,
                     configs=[
+                        *(CreatableTopicConfig(name=name, value=text) for name, text in self.topic_settings.items()),
                         CreatableTopicConfig(name="min.insync.replicas", value=str(plan.min_isr)),
                         CreatableTopicConfig(
                             name="unclean.leader.election.enable", value=str(plan.elects_unclean).lower()

@@ -34,6 +34,10 @@ class Invariant(StrEnum):
     READ_STAYS = "ReadStays", "What a consumer has read at an offset stays there."
     IN_CHARGE = "InCharge", "No producer loses its transaction unless another one has taken its transactional id."
     COMMITTED_OFFSET = "CommittedOffset", "The committed offset of a group never goes back."
+    OFFSET_KEPT = "OffsetKept", "No committed offset expires while its group is in use."
+    ACCEPTED = "Accepted", "A record that a share group has accepted is not delivered and accepted again."
+    RETENTION = "Retention", "Retention deletes only the start of a log, and only beyond its time or size."
+    COMPACTION = "Compaction", "Compaction removes a record only if a later one has its key."
     ONE_OWNER = "OneOwner", "No partition belongs to two members of a group at the same time."
     ONE_LEADER = (
         "OneLeader",

@@ -106,8 +106,11 @@ class ReplicaLedger:
     def _of(self, partition: Partition) -> History:
         key = partition.topic_id, partition.index
         if key not in self._replicated:
-            is_compacted = self._compacts if partition.topic in INTERNAL_TOPICS else partition.log.config.is_compacted
+            is_compacted = self._compacts and partition.topic in INTERNAL_TOPICS
             self._replicated[key] = History(partition.topic, partition.index, is_compacted, partition.replicas)
+        if partition.topic not in INTERNAL_TOPICS and partition.log.config.is_compacted:
+            # A broker may get its role before it has read the topic's settings.
+            self._replicated[key].is_compacted = True
         return self._replicated[key]
 
     def _check_for_hole(self, host: str, partition: Partition) -> None:

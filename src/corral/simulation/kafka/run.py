@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.server.config.reading import read
+from corral.simulation.kafka import workloads
 from corral.simulation.kafka.administrator import Administrator
 from corral.simulation.kafka.availability import Availability
 from corral.simulation.kafka.checkers import check_logs, check_survivors
@@ -22,7 +23,7 @@ from corral.simulation.kafka.computers import (
     CoordinationComputer,
     NodeComputer,
 )
-from corral.simulation.kafka.consumers import SESSION_TIMEOUT_S, Auditor, Member, Ownership
+from corral.simulation.kafka.consumers import Auditor
 from corral.simulation.kafka.elections import Elections
 from corral.simulation.kafka.faults import BrokerNemesis
 from corral.simulation.kafka.invariants import Invariant
@@ -132,7 +133,6 @@ class Simulation(World):
         self._availability = Availability(
             self.brokers, voters, self._ledger, elections, self.warnings, flushes=scenario.flushes
         )
-        ownership = Ownership()
         producers = [
             *(
                 self._client(Producer, f"producer-{n}", in_flight=scenario.in_flight)
@@ -148,16 +148,8 @@ class Simulation(World):
             self._client(PlainProducer, f"plain-{n}", acks=LEADER if n % 2 else ALL)
             for n in range(1, scenario.plain_producers + 1)
         ]
-        members = [
-            self._client(
-                Member,
-                f"member-{n}",
-                ownership=ownership,
-                all_is_sent=lambda: all(each.is_over for each in producers),
-            )
-            for n in range(1, scenario.members + 1)
-        ]
-        workers = [*producers, *members]
+        others = workloads.clients(scenario, self._client, lambda: all(each.is_over for each in producers))
+        workers = [*producers, *others]
         if scenario.has_administrator:
             workers.append(self._client(Administrator, "administrator", broker_ids=range(1, scenario.brokers + 1)))
         self._workers = workers
@@ -305,6 +297,7 @@ def _configuration(number: int, logs: Path, coordination: str, scenario: Scenari
         "transaction.state.log.replication.factor": str(scenario.replicas),
         "transaction.state.log.min.isr": str(scenario.min_isr),
         "transaction.max.timeout.ms": str(TIMEOUT_MS),
+        **workloads.broker_settings(scenario),
     }
     if scenario.kraft:
         voters = {n: f"10.0.2.{n}:{CONTROLLER_PORT}" for n in range(1, scenario.coordination_servers + 1)}
@@ -333,13 +326,12 @@ def _configuration(number: int, logs: Path, coordination: str, scenario: Scenari
             "log.cleaner.backoff.ms": "300",
             "log.cleaner.min.cleanable.ratio": "0.01",
             "log.cleaner.delete.retention.ms": "500",
-            "offsets.topic.segment.bytes": str(scenario.segment_bytes or 4000),
+            # The records of a whole group have to fit into one segment.
+            "offsets.topic.segment.bytes": "1500" if scenario.segment_bytes else "4000",
             "transaction.state.log.segment.bytes": str(scenario.segment_bytes or 4000),
         }
     config = read(None, [Entry(name, text, "the simulation", Layer.ARGUMENT) for name, text in settings.items()]).config
-    # Real brokers accept only longer ones.
-    session_ms = int(SESSION_TIMEOUT_S * 1000)
-    return replace(config, groups=replace(config.groups, group_consumer_session_timeout_ms=session_ms))
+    return replace(config, groups=workloads.with_short_timeouts(config.groups))
 
 
 def simulate(

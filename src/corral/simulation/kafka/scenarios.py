@@ -6,6 +6,7 @@ import random
 from dataclasses import dataclass, replace
 from typing import Final
 
+from corral.simulation.kafka.cleaned_topic import BY_SIZE, BY_TIME, COMPACT
 from corral.simulation.kafka.faults import DECLINE, OUTAGE, POWER_OF_ONE
 
 MILD: Final = ("break connections", "slow link", "slow disk", "kill client")
@@ -31,6 +32,12 @@ class Scenario:
     """Programs that read, and commit their position in a group with their results."""
     members: int = 2
     """Consumers in the group."""
+    protocols: tuple[str, ...] = ("consumer",)
+    """What the members speak, by turns: ``consumer`` and ``classic``, or only ``share``."""
+    expires_offsets: bool = False
+    """Whether a consumer with old offsets comes and goes, while brokers look for expired ones all the time."""
+    cleanup: str = ""
+    """How records are deleted from a further topic, see :mod:`corral.simulation.kafka.cleaned_topic`."""
     plain_producers: int = 0
     """Producers that are not idempotent; every second one waits for all replicas, the others for the leader."""
     elects_unclean: bool = False
@@ -86,6 +93,21 @@ def _add_outages(seed: int, scenario: Scenario) -> Scenario:
     )
 
 
+def _with_workloads(seed: int, scenario: Scenario) -> Scenario:
+    """Draw the kinds of clients. Each replaces another one, so that a simulation costs the same."""
+    chance = random.Random(f"{seed} workloads")
+    expires_offsets = scenario.members > 1 and chance.random() < 0.4
+    cleanup = chance.choice(("", COMPACT, COMPACT, BY_TIME, BY_SIZE)) if scenario.producers > 1 else ""
+    return replace(
+        scenario,
+        protocols=chance.choice((("consumer",), ("classic",), ("classic", "consumer"), ("share",))),
+        expires_offsets=expires_offsets,
+        members=scenario.members - expires_offsets,
+        cleanup=cleanup,
+        producers=scenario.producers - bool(cleanup),
+    )
+
+
 def draw_scenario(
     seed: int, *, seconds: float = SECONDS, faults: bool = True, brokers: int | None = None, kraft: bool = False
 ) -> Scenario:
@@ -123,6 +145,7 @@ def draw_scenario(
         return replace(
             scenario, elects_unclean=True, plain_producers=2, producers=0, transactional_producers=0, members=0
         )
+    scenario = _with_workloads(seed, scenario)
     # In the place of others, so that a simulation costs the same.
     processors = chance.randint(0, scenario.transactional_producers)
     return replace(

@@ -151,7 +151,7 @@ def test_input_formats(topic, given, options, values):
         (b"Report,\na,b\n", "--csv", "line 2: 'b' is in a column without a name in the header; remove any titles"),
         (b'{"key": "k", "offset": 1}', "--json", 'rpk leaves it out if it is null or empty: add "value": null'),
         (b"a\n\xe9\n", "--csv", "line 2: byte 0xe9 is not UTF-8"),
-        (b'{}\n{\n"a": 1,\n}\n', "--input-format json", "line 4: it is not JSON"),
+        (b'{}\n{\n"a":\n}\n', "--input-format json", "line 4: it is not JSON"),
         (b'[{"id": 1}, {}]', "--input-format json --key-field id", "element 2 of the array in line 1: it has no field"),
         (b"\x05ab", "--input-format protobuf", "message 1: it is truncated"),
         (b"a", "-p 1", "has no partition 1; it has 1; nothing was written"),

@@ -339,7 +339,7 @@ def test_both_paths_follow_changes_of_the_logs(tmp_path: Path, seed: int) -> Non
 def test_no_reference_is_leaked(tmp_path: Path) -> None:
     def run(name: str) -> tuple[int, int]:
         Scenario(tmp_path / name, 0).run(110)
-        sys._clear_type_cache()
+        (sys._clear_internal_caches if sys.version_info >= (3, 13) else sys._clear_type_cache)()
         gc.collect()
         return sys.getallocatedblocks(), sys.getrefcount(None) + sys.getrefcount(True) + sys.getrefcount(0)
 

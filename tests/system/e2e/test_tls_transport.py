@@ -251,7 +251,8 @@ def test_a_closed_connection_does_not_keep_the_memory_of_openssl(tmp_path: Path)
         engine = secured._sslobj
         client.close()
         await served.lost.wait()
-        assert sys.getrefcount(engine) == 2  # the variable, and the argument
+        unshared = object()
+        assert sys.getrefcount(engine) == sys.getrefcount(unshared)
         await made.aclose()
 
     asyncio.run(test())

@@ -185,7 +185,9 @@ def test_leaves_the_process_as_it_is() -> None:
     def settings() -> list[object]:
         handlers = [signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM, signal.SIGCHLD)]
         root = logging.getLogger()
-        policy: object = asyncio.get_event_loop_policy()
+        # The type of a new loop shows the event loop policy, whose own functions Python 3.14 deprecates.
+        loop = asyncio.new_event_loop()
+        loop.close()
         return [
             *handlers,
             gc.get_threshold(),
@@ -193,7 +195,7 @@ def test_leaves_the_process_as_it_is() -> None:
             gc.isenabled(),
             root.level,
             *root.handlers,
-            policy,
+            type(loop),
         ]
 
     before = settings()

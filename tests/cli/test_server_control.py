@@ -300,7 +300,7 @@ def test_places_of_files_follow_the_environment(tmp_path: Path) -> None:
     plain = program_of(request, {})
     assert plain.pid_file.path == tmp_path / "zookeeper_server.pid"
     assert plain.log_file == tmp_path / "corral-server.log"
-    assert plain.command == (sys.executable, "-m", "corral", "server", *request.as_arguments())
+    assert plain.command == (sys.executable, "-P", "-m", "corral", "server", *request.as_arguments())
     moved = program_of(request, {"ZOOPIDFILE": "/run/x.pid", "ZOO_LOG_DIR": "/var/log/x"})
     assert moved.pid_file.path == Path("/run/x.pid")
     assert moved.log_file == Path("/var/log/x/corral-server.log")
@@ -310,7 +310,7 @@ def test_the_word_broker_stands_for_a_file(tmp_path: Path) -> None:
     request = ServerArguments(("broker",), 9192, str(tmp_path), None, zookeeper_port=2182)
     program = program_of(request, {"ZOOCFGDIR": str(tmp_path)})
     options = ("--port", "9192", "--data-dir", str(tmp_path), "--zookeeper-port", "2182")
-    assert program.command[3:] == ("broker", *options)
+    assert program.command[4:] == ("broker", *options)
     assert program.address == ("127.0.0.1", 9192)
     assert program.pid_file.path == tmp_path / "corral-broker.pid"
 

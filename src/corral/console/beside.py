@@ -7,11 +7,11 @@ import logging
 import os
 import socket
 import subprocess
-import sys
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Final
 
 from corral.console.channel import Channel
+from corral.system.child_python import python_command
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -47,7 +47,7 @@ class ConsoleBeside:
         with theirs:
             # First, so that there is no process without a channel if this is cancelled.
             await self._channel.open(ours)
-            command = [sys.executable, "-m", "corral.console.process", str(theirs.fileno())]
+            command = python_command("-m", "corral.console.process", str(theirs.fileno()))
             self._process = subprocess.Popen(command, pass_fds=[theirs.fileno()], stdin=subprocess.DEVNULL)
         place = {name: getattr(self._place, name) for name in ("name", "coordination", "brokers")}
         settings = {name: _plain(value) for name, value in asdict(self._settings).items()}

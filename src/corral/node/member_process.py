@@ -13,9 +13,9 @@ import logging
 import pickle
 import socket
 import subprocess
-import sys
 from typing import TYPE_CHECKING, Final
 
+from corral.system.child_python import python_command
 from corral.system.errors import StorageError
 
 if TYPE_CHECKING:
@@ -43,8 +43,7 @@ class MemberProcess:
         with theirs:
             # Connect before starting the process: a cancellation here would otherwise leave it running.
             reader, self._writer = await asyncio.open_connection(sock=ours)
-            # -P keeps the working directory out of the module path.
-            command = [sys.executable, "-P", "-m", "corral.node.member_main"]
+            command = python_command("-m", "corral.node.member_main")
             self._process = subprocess.Popen(command, stdin=theirs.fileno())
         started: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
         self._watch = asyncio.create_task(self._follow(reader, started))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import io
 import json
 import subprocess
-import sys
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
@@ -16,6 +15,7 @@ from corral.schemas.avro_values import to_avro
 from corral.schemas.json_values import to_json
 from corral.schemas.protobuf_imports import CONFLUENT_FILES, google_type_folders
 from corral.schemas.protobuf_values import View, from_dict, to_dict
+from corral.system.child_python import python_command
 from corral.system.extras import install_hint
 
 FIRST_MESSAGE: Final = (0,)
@@ -213,7 +213,7 @@ def _compile(files: dict[str, str], main: str, imports: Path | None) -> bytes:
             *([imports.resolve()] if imports is not None else []),
             Path(grpc_tools.__path__[0]) / "_proto",
         ]
-        command = [sys.executable, "-m", "grpc_tools.protoc", *(f"-I{place}" for place in places)]
+        command = python_command("-m", "grpc_tools.protoc", *(f"-I{place}" for place in places))
         command += [f"-Igoogle/type={folder}" for folder in google_type_folders()]
         command += ["--include_imports", f"--descriptor_set_out={output}", main]
         try:

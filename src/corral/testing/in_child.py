@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar, TypeVarTuple
 
 import corral
+from corral.system.child_python import python_command
 from corral.testing.errors import ServerError, StartError
 from corral.testing.in_thread import RESPONSE_TIMEOUT_S, ThreadBackend
 
@@ -52,7 +53,7 @@ class ChildBackend:
         self._socket, theirs = socket.socketpair()
         with theirs:
             self._process = subprocess.Popen(
-                [sys.executable, "-P", "-m", "corral.testing.in_child", str(theirs.fileno())],
+                python_command("-m", "corral.testing.in_child", str(theirs.fileno())),
                 pass_fds=[theirs.fileno()],
                 stdin=subprocess.DEVNULL,
                 env=_environment(),

@@ -15,6 +15,7 @@ from typing import Final, NoReturn
 from corral.ops.container.server import configuration_file, write_configuration
 from corral.ops.container.variables import role_of
 from corral.ops.errors import OpsError
+from corral.system.child_python import python_command
 from corral.system.errors import StorageError
 from corral.system.settings.errors import ConfigError
 
@@ -89,5 +90,5 @@ def _run_for_broker(command: str, own: list[str]) -> NoReturn:
 
 def _run(*arguments: str) -> NoReturn:
     """Become ``corral`` with these arguments."""
-    command = [sys.executable, "-m", "corral", *arguments]
+    command = python_command("-m", "corral", *arguments)
     os.execv(command[0], command)

@@ -6,7 +6,6 @@ import json
 import re
 import shlex
 import subprocess
-import sys
 from collections import Counter
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
@@ -17,6 +16,7 @@ from corral.ops.processes.file_kinds import is_broker_file, is_server_file
 from corral.ops.processes.programs import program_of
 from corral.ops.processes.server_arguments import ServerArguments
 from corral.ops.processes.server_status import ServerStatus
+from corral.system.child_python import python_command
 from corral.system.settings.text_files import text_of
 
 if TYPE_CHECKING:
@@ -84,7 +84,7 @@ class LocalMember:
 
     def run(self, verb: str) -> Outcome:
         """Run a verb for its configuration."""
-        return run_command([sys.executable, "-m", "corral", *verb.split(), str(self.configuration)])
+        return run_command(python_command("-m", "corral", *verb.split(), str(self.configuration)))
 
     def health(self) -> Health:
         """Ask the server for its status, on its client port."""

@@ -6,13 +6,13 @@ import json
 import os
 import re
 import subprocess
-import sys
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Self, TypeVar
 
 from corral.ops.demo import guardian
 from corral.ops.errors import OpsError
+from corral.system.child_python import python_command
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -65,7 +65,7 @@ class Children:
         self._children: list[Child] = []
         # In a group of its own, it survives a signal to the terminal's foreground group.
         self._guardian = subprocess.Popen(
-            [sys.executable, "-I", "-S", guardian.__file__],
+            python_command("-I", "-S", guardian.__file__),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             process_group=0,
@@ -108,4 +108,4 @@ class Children:
 
     def start_corral(self, name: str, *arguments: str | Path) -> Child:
         """Start a command of this installation."""
-        return self.start(name, sys.executable, "-m", "corral", *arguments)
+        return self.start(name, *python_command("-m", "corral"), *arguments)

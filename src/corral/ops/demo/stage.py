@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import importlib.util
-import sys
 import time
 from typing import TYPE_CHECKING, Final, NoReturn
 
@@ -11,6 +10,7 @@ from corral.ops.demo import shop
 from corral.ops.demo.database import USER, Database, find_server
 from corral.ops.demo.orders import CHANGES_PREFIX, CHANGES_TOPIC, EVENTS_TOPIC
 from corral.ops.errors import OpsError
+from corral.system.child_python import python_command
 from corral.system.extras import install_hint
 from corral.timeline import manifest
 
@@ -75,7 +75,7 @@ class Stage:
         if database is not None:
             database = self._start_database(database)
         client_file = [] if database is None else [database.client_file]
-        seller = self._children.start("shop", sys.executable, "-m", shop.__name__, brokers, zookeeper, *client_file)
+        seller = self._children.start("shop", *python_command("-m", shop.__name__), brokers, zookeeper, *client_file)
         self._running.append(seller)
         orders = int(seller.wait_for_output(shop.READY.format(r"(\d+)")))
         if database is not None:

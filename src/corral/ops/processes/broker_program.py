@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import os
 import socket
-import sys
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -17,6 +16,7 @@ from corral.ops.processes.local_tls import local_context
 from corral.ops.processes.pidfile import PidFile
 from corral.ops.processes.server_arguments import reachable
 from corral.ops.processes.server_status import PROBE_S, ServerStatus
+from corral.system.child_python import python_command
 from corral.system.errors import StorageError
 from corral.system.net.address import Address
 from corral.system.settings.sources import entries_of_file
@@ -47,7 +47,7 @@ def broker_program(args: BrokerArguments, environment: Mapping[str, str] = os.en
     local = Address(reachable(address.host), address.port)
     needs_login = bool(config.mechanisms(address.listener))
     program = Program(
-        command=(sys.executable, "-m", "corral", "broker", *args.as_arguments()),
+        command=tuple(python_command("-m", "corral", "broker", *args.as_arguments())),
         address=local,
         pid_file=pid_file_in(data_directory),
         log_file=log_directory / "corral-broker.log",

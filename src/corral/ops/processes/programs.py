@@ -1,7 +1,6 @@
 """Finds the server or broker that a command's arguments describe, and its pid file."""
 
 import os
-import sys
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -12,6 +11,7 @@ from corral.ops.processes.file_kinds import is_broker_file
 from corral.ops.processes.pidfile import PidFile
 from corral.ops.processes.server_arguments import ServerArguments, data_directories, local_address, read_configuration
 from corral.ops.processes.server_status import ask_status
+from corral.system.child_python import python_command
 
 if TYPE_CHECKING:
     from corral.ops.processes.broker_arguments import BrokerArguments
@@ -37,7 +37,7 @@ def program_of(
         directories.add(config.data_dir)
     address = local_address(config)
     return Program(
-        command=(sys.executable, "-m", "corral", "server", *args.as_arguments()),
+        command=tuple(python_command("-m", "corral", "server", *args.as_arguments())),
         address=address,
         pid_file=pid_file,
         log_file=log_directory / "corral-server.log",

@@ -7,6 +7,8 @@ from itertools import islice
 from multiprocessing import get_context
 from typing import TYPE_CHECKING, TypeVar
 
+from corral.system.child_python import safe_module_path
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
@@ -20,7 +22,7 @@ def run_all(simulate: Callable[[int], V], seeds: Iterable[int], jobs: int) -> It
     """
     waiting = iter(seeds)
     # A forked process would inherit the open files and locks of this one.
-    with ProcessPoolExecutor(jobs, mp_context=get_context("spawn")) as pool:
+    with safe_module_path(), ProcessPoolExecutor(jobs, mp_context=get_context("spawn")) as pool:
         running = {pool.submit(simulate, seed) for seed in islice(waiting, jobs)}
         while running:
             ended, running = wait(running, return_when=FIRST_COMPLETED)

@@ -8,13 +8,13 @@ from __future__ import annotations
 import asyncio
 import json
 import shutil
-import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.jute.ops import OpCode, Permission
 from corral.jute.paths import ROOT
 from corral.jute.records import Acl, Id
+from corral.system.child_python import python_command
 from corral.system.settings.errors import ConfigError
 from corral.system.tls.key_stores import read_key
 from corral.zookeeper.server.admin import commands
@@ -41,7 +41,7 @@ async def history(server: Server, query: Mapping[str, str], caller: Caller) -> d
         raise commands.CommandError(_CLOSED)
     # Another process reads the logs, because that can take seconds.
     module = "corral.zookeeper.storage.history"
-    arguments = [sys.executable, "-m", module, str(server.database.log_directory), path]
+    arguments = python_command("-m", module, str(server.database.log_directory), path)
     if len(_histories) >= _HISTORIES_MAX:
         raise commands.CommandError("others are reading the transaction log: try again")
     token = object()

@@ -40,6 +40,7 @@ class TopicPlan:
     replicas: int = 1
     min_isr: int = 1
     elects_unclean: bool = False
+    segment_bytes: int | None = None
 
 
 class KafkaClient(ABC):
@@ -181,6 +182,9 @@ class KafkaClient(ABC):
                         ),
                     ],
                 )
+                if plan.segment_bytes is not None:
+                    size = CreatableTopicConfig(name="segment.bytes", value=str(plan.segment_bytes))
+                    topic.configs = [*topic.configs, size]
                 controller = await self.routes.to_controller()
                 await controller.ask(CreateTopicsRequest(topics=[topic], timeout_ms=2000), CreateTopicsResponse)
             await self._back_off()

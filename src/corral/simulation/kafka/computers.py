@@ -274,7 +274,7 @@ class NodeProgram(BrokerProgram):
             self._is_started = True
         except (client.ConnectionLoss, client.SessionExpired):
             self.stopped.set()
-        except IdentityError as error:
+        except (IdentityError, client.AuthFailedError) as error:
             raise StorageError(str(error), self._config.storage.directories[0]) from error
         except StorageError:
             # The node takes the end of its start for a failure. A real process is gone by then.

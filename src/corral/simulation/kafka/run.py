@@ -180,7 +180,9 @@ class Simulation(World):
         return kind(
             self.network.add(name, f"10.0.1.{len(self.network.hosts)}"),
             [(each.host.address, BROKER_PORT) for each in self.brokers],
-            TopicPlan(self.scenario.replicas, self.scenario.min_isr, self.scenario.elects_unclean),
+            TopicPlan(
+                self.scenario.replicas, self.scenario.min_isr, self.scenario.elects_unclean, self.scenario.segment_bytes
+            ),
             self.chance(name),
             self.trace,
             self.testimony,
@@ -315,8 +317,6 @@ def _configuration(number: int, logs: Path, coordination: str, scenario: Scenari
             "zookeeper.connect": coordination,
             "zookeeper.session.timeout.ms": str(scenario.session_timeout_ms),
         }
-    if scenario.segment_bytes is not None:
-        settings["log.segment.bytes"] = str(scenario.segment_bytes)
     if scenario.outages:
         settings["min.insync.replicas"] = str(scenario.min_isr)
     if scenario.flushes:

@@ -17,6 +17,7 @@ from corral.kafka.client import authentication
 from corral.kafka.client.client import KafkaClient
 from corral.kafka.client.librdkafka import librdkafka_settings, make_producer
 from corral.kafka.client.properties import parse_client_properties, read_client_properties
+from corral.kafka.client.sasl_properties import read_sasl
 from corral.kafka.client.token_grants import GRANT_TYPE, JWT_BEARER, MACHINE_KEYS, METADATA_TYPE
 from corral.kafka.protocol.messages.security import CreateDelegationTokenRequest, CreateDelegationTokenResponse
 from corral.system.host import Machine
@@ -57,13 +58,11 @@ def requests(monkeypatch):
 @pytest.mark.parametrize(("encodes", "sent"), [("true", "a%3Ab:c%2B%2F+d"), ("false", "a:b:c+/ d")])
 def test_both_clients_encode_the_client_secret_if_asked(requests, encodes, sent):
     credentials = {"sasl.oauthbearer.client.id": "a:b", "sasl.oauthbearer.client.secret": "c+/ d"}
-    properties = parse_client_properties(
-        BEARER | credentials | {"bootstrap.servers": "127.0.0.1:1", "sasl.oauthbearer.header.urlencode": encodes},
-        "test",
-    )
-    authentication.make_authenticator(properties.sasl, Machine()).fetch_token()
+    settings = BEARER | credentials | {"bootstrap.servers": "127.0.0.1:1", "sasl.oauthbearer.header.urlencode": encodes}
+    properties = parse_client_properties(settings, "test")
+    authentication.make_authenticator(read_sasl(settings, {}), Machine()).fetch_token()
     assert base64.b64decode(requests[0].headers["Authorization"].split()[1]).decode() == sent
-    assert ":".join(map(librdkafka_settings(properties).get, credentials)) == sent
+    assert ":".join(map(librdkafka_settings(properties, "producer").get, credentials)) == sent
 
 
 def test_both_clients_log_in_with_an_assertion(tmp_path, requests):

@@ -50,6 +50,8 @@ __all__ = [
 log = logging.getLogger(__name__)
 
 _CLIENT: Final = Origin.CLIENT
+_GAP_MAX: Final = 2**30
+"""Offsets within a segment have 31 bits."""
 
 
 class PartitionLog:
@@ -346,6 +348,9 @@ class PartitionLog:
             old.seal()
             self._take_producer_snapshot()
             self._save_checked_times()
+            if offset - self.end_offset < _GAP_MAX:
+                # Recovery takes a gap between unsynced segments for a loss, so a gap goes into the new segment.
+                offset = self.end_offset
         else:
             # The first batch that a follower gets may lie after the start of the empty segment.
             self._segments.remove([old], 0)

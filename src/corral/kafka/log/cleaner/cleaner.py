@@ -1,4 +1,4 @@
-"""Choosing which log to compact next, and putting the result in its place."""
+"""Choosing which logs to compact, and putting the results in their place."""
 
 from __future__ import annotations
 
@@ -20,8 +20,10 @@ from corral.system.disk.filesystem import remove_if_present
 from corral.system.errors import DiskError, StorageError, as_storage_error
 
 if TYPE_CHECKING:
+    from corral.kafka.log.dirs.directory import LogDirectory
     from corral.kafka.log.dirs.ports import Logs
     from corral.kafka.log.partition_log import PartitionLog
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.system.clock import Clock
     from corral.system.workers import Worker
 
@@ -44,15 +46,15 @@ class Candidate(NamedTuple):
     """Producer id and first offset of the transactions that begin in these segments and are aborted in a later one."""
 
 
-def find_candidate(partition_log: PartitionLog, now_ms: int) -> Candidate | None:
-    """What can be compacted in a log; None if it is not worth it yet.
+def find_candidate(partition_log: PartitionLog, now_ms: int, limit: int = LONG_MAX) -> Candidate | None:
+    """What can be compacted in a log below the offset ``limit``; None if it is not worth it yet.
 
     The active segment, open transactions and records younger than ``min.compaction.lag.ms`` are left alone. So is what
     is not synced: a power failure could take the last record of a key whose earlier ones are gone.
     """
     config = partition_log.config
     partition_log.check_timestamps()
-    limit = min(partition_log.last_stable_offset, partition_log.synced.recovery_point)
+    limit = min(limit, partition_log.last_stable_offset, partition_log.synced.recovery_point)
     first_dirty = max(partition_log.compacted_end, partition_log.first_stored_offset)
     segments: list[Segment] = []
     clean_bytes = dirty_bytes = 0
@@ -211,45 +213,95 @@ class Cleaning:
         self._ended(False)
 
 
-class Cleaner:
-    """Compacts one log at a time, in a thread of its own, so that syncs need not wait for it."""
+class _Waiting(NamedTuple):
+    """A log that has its turn in this round."""
 
-    def __init__(self, logs: Logs, worker: Worker, clock: Clock) -> None:
+    dirty_ratio: float
+    key: PartitionKey
+    log: PartitionLog
+    truncations: int
+    recovery_start: int
+
+
+class Cleaner:
+    """Compacts one log at a time, in a thread of its own, so that syncs need not wait for it.
+
+    A round takes all logs that have enough to compact, so busy logs cannot starve the others.
+    """
+
+    def __init__(self, logs: Logs, worker: Worker, clock: Clock, choose_again: Callable[[], object] = bool) -> None:
+        """``choose_again`` is called after a round that has compacted something: then there is no reason to rest."""
         self._logs = logs
         self._clock = clock
         self._worker = worker
+        self._choose_again = choose_again
         self._cleaning: Cleaning | None = None
+        self._current: PartitionLog | None = None
+        self._waiting: list[_Waiting] = []
+        self._changed: dict[LogDirectory, None] = {}
+        """The directories in which this round has compacted a log."""
+        self._checkpointed: set[LogDirectory] = set()
+        self._is_stopped = False
         self._damaged: WeakSet[PartitionLog] = WeakSet()
         """Logs with records that cannot be read. The next start of the broker may find them repaired."""
 
-    @property
-    def is_busy(self) -> bool:
-        return self._cleaning is not None
+    def is_compacting(self, opened: PartitionLog) -> bool:
+        return self._current is opened
 
     def choose(self) -> Steps:
-        """Begin with the log that has the most new records in proportion."""
+        """Begin a round, with the log that has the most new records in proportion."""
         now_ms = self._clock.wall_ms()
-        if not self._logs.settings.log_cleaner_enable or self._cleaning is not None:
+        if not self._logs.settings.log_cleaner_enable or self._current is not None:
             return
-        best: Candidate | None = None
-        for _, each in self._logs.managed():
-            if each.config.is_compacted and each not in self._damaged:
-                found = self._find_candidate(each, now_ms)
-                if found is not None and (best is None or found.dirty_ratio > best.dirty_ratio):
-                    best = found
+        waiting = []
+        for key, each in self._logs.managed():
+            if found := self._find_candidate(each, now_ms, each.synced.recovery_start):
+                waiting.append(_Waiting(found.dirty_ratio, key, each, each.truncations, each.synced.recovery_start))
             yield
-        if best is None or all(each is not best.log for _, each in self._logs):
-            return
-        # Retention may have removed segments while others were looked at.
-        best = self._find_candidate(best.log, now_ms)
-        if best is not None:
-            memory = self._logs.settings.log_cleaner_dedupe_buffer_size
-            self._cleaning = Cleaning(best, self._run, partial(self._ended, best.log), now_ms, memory)
-            self._cleaning.start()
+        self._waiting = sorted(waiting, key=lambda each: each.dirty_ratio)
+        self._checkpointed.clear()
+        self._begin_next()
 
-    def _find_candidate(self, opened: PartitionLog, now_ms: int) -> Candidate | None:
+    def _begin_next(self) -> None:
+        if self._is_stopped:
+            return
+        now_ms = self._clock.wall_ms()
+        while self._waiting:
+            _, key, opened, truncations, limit = turn = self._waiting.pop()
+            if not self._logs.is_managed(key, opened) or opened.truncations != truncations:
+                continue
+            directory = self._logs.directory_of(opened)
+            if directory not in self._checkpointed:
+                # Recovery takes a gap after the checkpointed recovery point for a loss. So compaction stays below it.
+                self._current = opened
+                self._run(opened, directory.write_checkpoints, partial(self._checkpoint_written, directory, turn))
+                return
+            # Retention may have removed segments meanwhile.
+            if candidate := self._find_candidate(opened, now_ms, limit):
+                memory = self._logs.settings.log_cleaner_dedupe_buffer_size
+                self._current = opened
+                self._cleaning = Cleaning(candidate, self._run, partial(self._ended, candidate), now_ms, memory)
+                self._cleaning.start()
+                return
+        changed, self._changed = self._changed, {}
+        for directory in changed:
+            if directory.failure is None:
+                self._logs.run_in_thread(directory, directory.write_checkpoints, lambda: None)
+        if changed:
+            self._choose_again()
+
+    def _checkpoint_written(self, directory: LogDirectory, turn: _Waiting, is_well: bool) -> None:
+        self._current = None
+        if is_well:
+            self._checkpointed.add(directory)
+            self._waiting.append(turn)
+        self._begin_next()
+
+    def _find_candidate(self, opened: PartitionLog, now_ms: int, limit: int) -> Candidate | None:
+        if not opened.config.is_compacted or opened in self._damaged or opened.gap_offset is not None:
+            return None
         try:
-            return find_candidate(opened, now_ms)
+            return find_candidate(opened, now_ms, limit)
         except (StorageError, OSError) as error:
             self._logs.log_failed(opened.directory, as_storage_error(error, opened.directory))
             return None
@@ -271,7 +323,7 @@ class Cleaner:
 
         def finish() -> None:
             # Errors do not count if the partition was deleted meanwhile.
-            if failure and any(each is opened for _, each in self._logs):
+            if failure and self._logs.is_open(opened):
                 if isinstance(failure[0], DiskError):
                     self._logs.disk_failed(opened.directory, failure[0])
                 elif isinstance(failure[0], StorageError):
@@ -282,14 +334,15 @@ class Cleaner:
 
         self._worker.submit(run, finish)
 
-    def _ended(self, opened: PartitionLog, is_done: bool) -> None:
-        self._cleaning = None
-        directory = self._logs.directory_of(opened)
-        if is_done and directory.failure is None:
-            self._logs.run_in_thread(directory, directory.write_checkpoints, lambda: None)
+    def _ended(self, candidate: Candidate, is_done: bool) -> None:
+        self._cleaning = self._current = None
+        if is_done and candidate.log.compacted_end > candidate.first_dirty:
+            self._changed[self._logs.directory_of(candidate.log)] = None
+        self._begin_next()
 
     def stop(self) -> None:
         """Stop after the batch that is being copied."""
+        self._is_stopped = True
         if self._cleaning is not None:
             self._cleaning.cancel()
         self._worker.stop()

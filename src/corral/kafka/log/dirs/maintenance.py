@@ -84,6 +84,12 @@ class Maintenance:
         due_ms = self._schedule.next_deadline_ms() or now_ms
         self._timer = self._loop.call_later(max(due_ms - now_ms, 0) / 1000, self.advance)
 
+    def hasten(self, task: Callable[[], Steps]) -> None:
+        """Do one of the tasks now."""
+        if self._loop is not None:
+            self._schedule.hasten(task, self._clock.monotonic_ms())
+            self._loop.call_soon(self.advance)
+
     def stop(self) -> None:
         """Begin no more work."""
         if self._timer is not None:

@@ -215,7 +215,9 @@ class LogManager:
         self._truncations = self._machine.worker("truncations", loop)
         self._context.run_aside = self._truncations.submit
         self._context.sync_cut = self._maintenance.sync_cut
-        self._cleaner = Cleaner(self, self._machine.worker("compaction", loop), self._machine.clock)
+        worker = self._machine.worker("compaction", loop)
+        cleaner: Cleaner = Cleaner(self, worker, self._machine.clock, lambda: self._maintenance.hasten(cleaner.choose))
+        self._cleaner = cleaner
         self._checker = TimestampChecker(self._context, self._machine.worker("timestamp checks", loop))
         self._context.check_timestamps = self._checker.submit
         self._context.flush_soon = self._maintenance.flush_soon
@@ -514,9 +516,9 @@ class LogManager:
 
     def _reload(self) -> Steps:
         # Recovery and a compaction must not both handle the compaction's files.
-        if self._cleaner is not None and not self._cleaner.is_busy:
+        if self._cleaner is not None:
             for key, reload in tuple(self._reloads.items()):
-                if not reload.has_begun:
+                if not reload.has_begun and not self._cleaner.is_compacting(reload.closed):
                     reload.has_begun = True
                     job = partial(reload.run, self._context, self._machine.clock.wall_ms())
                     self.run_in_thread(self.directory_of(reload.closed), job, partial(self._reloaded, key, reload))

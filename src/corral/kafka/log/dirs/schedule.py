@@ -38,6 +38,12 @@ class Schedule:
         """Do ``begin()`` at a time, and again each ``period_ms`` after it has ended."""
         self._tasks.append(_Task(begin, first_ms, period_ms))
 
+    def hasten(self, begin: Callable[[], Steps], now_ms: int) -> None:
+        """Do a task now, without waiting for the end of its period."""
+        for task in self._tasks:
+            if task.begin == begin:
+                task.due_ms = min(task.due_ms, now_ms)
+
     def next_deadline_ms(self) -> int | None:
         """When :meth:`advance` has to be called next; a time in the past if there is work left."""
         return min((task.due_ms for task in self._tasks), default=None)

@@ -105,10 +105,10 @@ def _verify(segment: Segment, limit: int, size: int, interval: int) -> tuple[int
     first = 0 if is_all else max(index.count - 1 - index.count * size // segment.size, 0)
     entries = list(index.entry.iter_unpack(_read_from(index.path, first * index.entry.size))) if index.count else []
     if all(_is_batch(segment, *entry) for entry in entries):
-        position, end = _skip_intact(segment, entries[0][1] if entries and not is_all else 0, limit)
-        if position == segment.size:
+        position, end = find_intact_end(segment, entries[0][1] if entries and not is_all else 0, limit)
+        if position == segment.size and _has_time_index(segment):
             return end, True
-    position, end = _skip_intact(segment, 0, limit)
+    position, end = find_intact_end(segment, 0, limit)
     if position < segment.size:
         return end, False
     log.warning("%s: building the indexes again", segment.path(LOG))
@@ -138,7 +138,21 @@ def _is_batch(segment: Segment, relative_offset: int, position: int) -> bool:
     return found is not None and found[1] <= segment.base_offset + relative_offset
 
 
-def _skip_intact(segment: Segment, position: int, limit: int) -> tuple[int, int]:
+def _has_time_index(segment: Segment) -> bool:
+    """Whether the last entry of the time index is true. Retention goes by it."""
+    last = segment.time_index.last
+    try:
+        if last is None:
+            return next(segment.headers())[1].max_timestamp <= NO_TIMESTAMP
+        found = segment.find(segment.base_offset + last[1]) if last[1] >= 0 else None
+        return found is not None and next(segment.headers(found[0]))[1].max_timestamp == last[0]
+    except DiskError:
+        raise
+    except StorageError:
+        return False
+
+
+def find_intact_end(segment: Segment, position: int, limit: int) -> tuple[int, int]:
     """The position and the offset after the batches that have right checksums and ascending offsets below a limit."""
     file, base = segment.file(), segment.base_offset
     end, start = base, -1

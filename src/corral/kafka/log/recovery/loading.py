@@ -15,6 +15,7 @@ from itertools import zip_longest
 from pathlib import Path
 from typing import Final
 
+from corral.kafka.log.checkpoints import PARTITION_METADATA, read_topic_id
 from corral.kafka.log.config import LONG_MAX, LogConfig
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.files import (
@@ -153,6 +154,7 @@ class _Loading:
     def _load(self, last_stop: LastStop) -> LoadedLog:
         sizes, lost = unfinished.finish(self._directory, self._filesystem)
         self.set_aside.update(self._directory / name for name in sizes if name.endswith(ENDINGS))
+        self._check_topic_id()
         lost = self._without_lost_end(sizes, lost)
         segments = self._open_segments(sizes, last_stop.start_offset)
         epochs, has_epochs = self._load_epochs(sizes)
@@ -189,6 +191,9 @@ class _Loading:
         snapshots = [int(name[:20]) for name in sizes if name.endswith(PRODUCER_SNAPSHOT)]
         # A roll takes a snapshot at the true end of the segment, also if the next one begins later.
         ends = set() if self._is_compacted else {offset for offset in snapshots if offset > last_stop.compacted_end}
+        # Compaction stays below the checkpointed recovery point.
+        never_compacted = max(last_stop.compacted_end, self._synced_end)
+        ends.update(each.base_offset for each in segments if each.base_offset > never_compacted)
         known = gaps.KnownDamage.read(self._directory) if gaps.FILE in sizes else gaps.KnownDamage()
         gap_offset = self._find_gap(segments, checked, gaps.Evidence(lost, ends), known, last_stop, end)
         unfinished.remove_indexes(self._directory, lost, self._filesystem)
@@ -198,6 +203,18 @@ class _Loading:
         return LoadedLog(segments, epochs, producers, start, end, gap_offset=gap_offset)
 
     # Damage before the recovery point
+
+    def _check_topic_id(self) -> None:
+        """A log with a damaged id is treated as one without an id: it gets that of the topic with its name."""
+        path = self._directory / PARTITION_METADATA
+        try:
+            read_topic_id(path)
+        except DiskError:
+            raise
+        except StorageError as error:
+            log.warning("%s; it is written again", error)
+            self._has_lost_records = True
+            self._filesystem.rename(path, path.with_name(f"{PARTITION_METADATA}.old"))
 
     def _without_lost_end(self, sizes: dict[str, int], lost: set[int]) -> set[int]:
         """The lost segments that others follow. The rest leaves no gap."""

@@ -32,6 +32,8 @@ class History:
     """As the newest leader knows them."""
     batches: dict[int, Batch] = field(default_factory=dict)
     """By their first offsets."""
+    start_offset: int = 0
+    """Retention may have deleted the batches before it sooner than they were seen."""
     end_offset: int = 0
     leaders: dict[int, Term] = field(default_factory=dict)
     """By epoch."""
@@ -40,7 +42,7 @@ class History:
     shortened: dict[str, int] = field(default_factory=dict)
     """The hosts whose logs have lost synced records and look healthy, with the offset that each had reached."""
     holes: dict[str, int] = field(default_factory=dict)
-    """By host: where a segment has lost its end. In a compacted log, the files do not show that."""
+    """By host: where a closed segment has lost records. The files may look like the work of compaction or retention."""
 
     def __str__(self) -> str:
         return f"{self.topic}-{self.index}"
@@ -48,6 +50,8 @@ class History:
     def has(self, batch: Batch) -> bool:
         """Whether a stored batch is the replicated one, or what compaction has left of it."""
         known = self.batches.get(batch.offset)
+        if known is None and batch.offset < self.start_offset:
+            return batch.is_intact
         if known == batch or not self.is_compacted:
             return known == batch
         return known is not None and known[:3] == batch[:3] and batch.is_intact
@@ -72,5 +76,5 @@ class History:
     def lose(self, epoch: int, offset: int) -> list[Batch]:
         """Forget the batches from an offset on, and return them."""
         self.losses.append((epoch, offset))
-        self.end_offset = offset
+        self.start_offset, self.end_offset = min(self.start_offset, offset), offset
         return [self.batches.pop(each) for each in list(self.batches) if each >= offset]

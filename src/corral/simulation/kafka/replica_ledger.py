@@ -83,6 +83,9 @@ class ReplicaLedger:
         for partition in program.broker.replicas:
             seen = seen_replicas.get(partition)
             if seen is None:
+                if partition.log.gap_offset is not None and not partition.is_leader:
+                    # The replica knows of its damage, and has yet to truncate it.
+                    continue
                 seen = seen_replicas[partition] = _Seen()
                 self._check_for_hole(computer.host.name, partition)
             if partition.leader_epoch != seen.leader_epoch:
@@ -106,17 +109,14 @@ class ReplicaLedger:
     def _of(self, partition: Partition) -> History:
         key = partition.topic_id, partition.index
         if key not in self._replicated:
-            is_compacted = self._compacts and partition.topic in INTERNAL_TOPICS
+            is_compacted = self._compacts if partition.topic in INTERNAL_TOPICS else partition.log.config.is_compacted
             self._replicated[key] = History(partition.topic, partition.index, is_compacted, partition.replicas)
-        if partition.topic not in INTERNAL_TOPICS and partition.log.config.is_compacted:
-            # A broker may get its role before it has read the topic's settings.
-            self._replicated[key].is_compacted = True
         return self._replicated[key]
 
     def _check_for_hole(self, host: str, partition: Partition) -> None:
         replicated = self._replicated.get((partition.topic_id, partition.index))
         hole = None if replicated is None else replicated.holes.pop(host, None)
-        if hole is not None and partition.log.end_offset > hole:
+        if replicated and hole is not None and hole < min(partition.log.end_offset, replicated.end_offset):
             self._broke(Invariant.EQUAL_REPLICAS, f"{host} has not noticed that {replicated} lacks offset {hole}")
 
     def may_be_lost(self, sent: Sent) -> bool:
@@ -180,6 +180,7 @@ class ReplicaLedger:
             return
         start = max(seen.high_watermark, partition.log.start_offset)
         seen.high_watermark = high_watermark
+        replicated.start_offset = max(replicated.start_offset, partition.log.start_offset)
         if host in replicated.shortened and high_watermark >= min(replicated.shortened[host], replicated.end_offset):
             del replicated.shortened[host]
         for batch in seen.cursor.read(partition.log.directory, start, high_watermark):

@@ -107,7 +107,7 @@ class Survival:
         self._is_all_synced = flushes
         """Whether every replicated record must be synced on some disk, so that no power failure excuses a loss."""
         self._ends: dict[History, int] = {}
-        self._segment_ends: dict[str, int] = {}
+        self._segment_ends: dict[History, dict[int, int]] = {}
         """Both are of the computer that is about to have a mishap."""
         self._to_keep: list[tuple[History, Batch]] = []
         ledger.on_undecidable = self._undecidable
@@ -133,7 +133,7 @@ class Survival:
         self._ends = {each: _intact_end(broker, each) for each in self._histories()}
         self._segment_ends = {}
         for history, end in self._ends.items():
-            self._segment_ends |= _sealed_ends(broker, history)
+            self._segment_ends[history] = _sealed_ends(broker, history)
             if end < history.end_offset and (best := self._best_end(history)) < history.end_offset:
                 self._report(history, best)
 
@@ -141,11 +141,9 @@ class Survival:
         name = broker.host.name
         self._is_all_synced &= mishap.fate is Fate.UNSYNCED_LOST
         for history, before in self._ends.items():
-            if mishap.fate is Fate.UNSYNCED_LOST:
-                for segment, end in _sealed_ends(broker, history).items():
-                    if end < min(self._segment_ends.get(segment, 0), history.holes.get(name, before)):
-                        history.holes[name] = end
-            elif mishap.fate is Fate.OLD_COPY:
+            if mishap.fate in (Fate.UNSYNCED_LOST, Fate.DAMAGED):
+                self._find_hole(broker, history, mishap)
+            elif all(each in mishap.volumes or not (each / str(history)).exists() for each in broker.volumes):
                 history.holes.pop(name, None)
             if _intact_end(broker, history) >= before:
                 continue
@@ -155,8 +153,18 @@ class Survival:
                 if self._is_all_synced:
                     self._report(history, best)
                 history.lose(max(history.leaders, default=0) + 1, best)
+                # The best log may lead with a gap, and keep the records after it.
+                history.is_compacted |= bool(history.holes)
                 self._lost("no replica is intact")
         self._forget_destroyed()
+
+    def _find_hole(self, broker: BrokerComputer, history: History, mishap: Mishap) -> None:
+        name, ends = broker.host.name, _sealed_ends(broker, history)
+        for base, before in self._segment_ends[history].items():
+            # A power failure can undo renames of the cleaner, which the next start repeats.
+            end = ends.get(base, base if mishap.damage and mishap.damage.path.name == f"{base:020}.log" else before)
+            if end < min(before, history.holes.get(name, history.end_offset)):
+                history.holes[name] = end
 
     def _report(self, history: History, best: int) -> None:
         self._broke(
@@ -232,7 +240,7 @@ def _segments(broker: BrokerComputer, history: History) -> list[tuple[int, str]]
     return [each for volume in broker.volumes for each in segments(volume / str(history))]
 
 
-def _sealed_ends(broker: BrokerComputer, history: History) -> dict[str, int]:
-    """Where each segment of a compacted log ends, except the newest."""
-    sealed = _segments(broker, history)[:-1] if history.is_compacted else []
-    return {path: max((each.next_offset for each in read_batches(path)), default=base) for base, path in sealed}
+def _sealed_ends(broker: BrokerComputer, history: History) -> dict[int, int]:
+    """The base offset and the end of each segment, except the newest."""
+    sealed = _segments(broker, history)[:-1]
+    return {base: max((each.next_offset for each in read_batches(path)), default=base) for base, path in sealed}

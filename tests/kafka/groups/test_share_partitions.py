@@ -258,6 +258,45 @@ def test_old_records_of_the_state_are_deleted(monkeypatch: pytest.MonkeyPatch) -
     assert [again.find(key).start_offset for key in (idle, busy)] == [5, 2999]  # type: ignore[union-attr]
 
 
+def loading(journal: MemoryJournal) -> ShareStates:
+    states = ShareStates(journal, Topics(__share_group_state=1), lambda: 0)
+    states.start_loading(0, 0)
+    for batch in journal.batches:
+        states.load_batch(0, BatchHeader.at(batch), list(read_records(batch)))
+    return states
+
+
+@pytest.mark.parametrize("retries", [True, False])
+def test_a_start_offset_is_confirmed_only_when_it_is_stored(*, retries: bool) -> None:
+    journal, key = MemoryJournal(), ShareKey("g", bytes(16), 0)
+    states = loading(journal)
+    states.finish_loading(0, 0)
+    errors: list[ErrorCode] = []
+    journal.error = ErrorCode.COORDINATOR_NOT_AVAILABLE
+    states.initialize(key, 0, 5, errors.append)
+    journal.error = ErrorCode.NONE
+    if retries:
+        states.initialize(key, 0, 9, errors.append)
+    else:
+        states.read(key, 0, lambda error, _: errors.append(error))
+    successor = loading(journal)
+    successor.write(key, (0, 0), 7, [], errors.append)
+    assert errors == [ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.NONE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS]
+    assert successor.find(key).start_offset == 5
+
+
+def test_a_snapshot_stays_until_the_next_is_replicated(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(share_state, "_RECORDS_MAX", 10)
+    journal, key = MemoryJournal(), ShareKey("g", bytes(16), 0)
+    states = loading(journal)
+    states.finish_loading(0, 0)
+    states.initialize(key, 0, 0, lambda _: None)
+    journal.is_slow = True
+    for offset in range(50):
+        states.write(key, (0, 0), offset, [], lambda _: None)
+    assert journal.start_offset == 0
+
+
 def test_settings_of_groups() -> None:
     assert parse_duration("P1DT2H") == 26 * 3_600_000
     assert parse_duration("PT1.5S") == 1500

@@ -441,7 +441,8 @@ class ShareReaders:
         """Another leader epoch has begun. If another broker leads, clients that wait here have to ask there."""
         for key, reader in tuple(self._readers.items()):
             if reader.partition is partition:
-                if partition.is_leader:
+                # In an epoch that this broker has missed, another leader may have changed the state.
+                if partition.is_leader and partition.leader_epoch <= reader.leader_epoch + 1:
                     reader.leader_epoch = partition.leader_epoch
                 else:
                     self.close(key)

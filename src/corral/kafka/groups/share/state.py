@@ -51,8 +51,10 @@ class ShareState:
         """The newest leader of the partition that has read the state. Earlier ones cannot write any more."""
         self.snapshot_epoch = snapshot_epoch
         self.snapshot_offset = 0
-        """Where the last snapshot stands in the journal, or a little before."""
+        """Where the last replicated snapshot stands in the journal, or a little before."""
         self.update_count = 0
+        self.unconfirmed: object | None = None
+        """Stands for the last write until it is replicated. Until then, the next coordinator may know less."""
         self._batches: OffsetRanges[tuple[RecordState, int]] = OffsetRanges()
 
     @property
@@ -161,10 +163,16 @@ class ShareStates:
         """Begin at an offset, and forget what was stored before. An epoch that has begun already stays as it is."""
         error = self.error_for(key)
         before = None if error else self.find(key)
+        if before is not None and state_epoch == before.state_epoch and before.unconfirmed:
+            self._write_snapshot(key, before, done)
+            return
         if before is not None and state_epoch <= before.state_epoch:
             error = ErrorCode.FENCED_STATE_EPOCH if state_epoch < before.state_epoch else ErrorCode.NONE
         elif not error:
             state = ShareState(start_offset, state_epoch)
+            state.snapshot_offset = (
+                before.snapshot_offset if before else self._journal.end_offset(self.partition_of(key))
+            )
             if before is not None:
                 state.leader_epoch, state.snapshot_epoch = before.leader_epoch, before.snapshot_epoch
             self._shards[self.partition_of(key)][key] = state
@@ -176,9 +184,9 @@ class ShareStates:
         """Give a leader the state of its partition, if there is one. It is told only what cannot be lost any more."""
         error = self.error_for(key)
         state = None if error else self.find(key)
-        if state is None or leader_epoch <= state.leader_epoch:
-            if state is not None and leader_epoch < state.leader_epoch:
-                error, state = ErrorCode.FENCED_LEADER_EPOCH, None
+        if state is not None and leader_epoch < state.leader_epoch:
+            error, state = ErrorCode.FENCED_LEADER_EPOCH, None
+        if state is None or (leader_epoch == state.leader_epoch and not state.unconfirmed):
             done(error, state)
             return
         state.leader_epoch = leader_epoch
@@ -196,10 +204,11 @@ class ShareStates:
 
         ``epochs`` are those of the state and of the partition's leader, as the writer knows them.
         """
-        state = self.find(key)
+        error = self.error_for(key)
+        state = None if error else self.find(key)
         state_epoch, leader_epoch = epochs
         if state is None or state_epoch < state.state_epoch:
-            done(self.error_for(key) or ErrorCode.FENCED_STATE_EPOCH)
+            done(error or ErrorCode.FENCED_STATE_EPOCH)
         elif leader_epoch < state.leader_epoch:
             done(ErrorCode.FENCED_LEADER_EPOCH)
         else:
@@ -241,7 +250,7 @@ class ShareStates:
 
     def _write_snapshot(self, key: ShareKey, state: ShareState, done: Callable[[ErrorCode], None]) -> None:
         state.snapshot_epoch += 1
-        state.snapshot_offset = self._journal.end_offset(self.partition_of(key))
+        offset = self._journal.end_offset(self.partition_of(key))
         state.update_count = 0
         now_ms = self._wall_ms()
         value = ShareSnapshotValue(
@@ -253,7 +262,13 @@ class ShareStates:
             write_timestamp=now_ms,
             state_batches=encode_batches(state.batches),
         )
-        self._append(key, ShareSnapshotKey.API_KEY, b"\0\0" + value.encode(0), state, done)
+
+        def written(error: ErrorCode) -> None:
+            if not error:
+                state.snapshot_offset = offset
+            done(error)
+
+        self._append(key, ShareSnapshotKey.API_KEY, b"\0\0" + value.encode(0), state, written)
 
     def delete(self, key: ShareKey, done: Callable[[ErrorCode], None]) -> None:
         """Forget a state."""
@@ -272,11 +287,14 @@ class ShareStates:
     ) -> None:
         fields = ShareSnapshotKey(group_id=key.group_id, topic_id=key.topic_id, partition=key.partition)
         encoded = kind.to_bytes(_INT16_BYTES, "big") + fields.encode(0)
+        write = state.unconfirmed = object()
 
         def written(error: ErrorCode) -> None:
             if error:
                 # Memory is ahead of the journal: let the next write be a snapshot.
                 state.update_count = _UPDATES_MAX
+            elif state.unconfirmed is write:
+                state.unconfirmed = None
             done(error)
 
         self._journal.append(self.partition_of(key), [(encoded, value)], written)

@@ -225,9 +225,11 @@ def test_the_elr_does_not_outlast_a_controller_that_ignores_it(tmp_path):
     run(test())
 
 
-def test_damage_that_the_start_does_not_read_is_repaired_from_another_replica(tmp_path):
+def test_damage_that_the_start_does_not_read_is_repaired_from_another_replica(tmp_path, monkeypatch):
+    monkeypatch.setattr("corral.kafka.log.dirs.manager._VERIFY_BYTES", 0)
+
     async def test():
-        async with with_two_records(tmp_path) as cluster:
+        async with with_two_records(tmp_path, log_index_interval_bytes=1) as cluster:
             await until(lambda: cluster.brokers[2].replicas.find("t", 0).high_watermark == 2)
             for broker_id in (3, 2, 1):
                 await cluster.stop(broker_id)

@@ -1,22 +1,19 @@
 """Internal topics as journals of the coordinators, which keep their state in memory and write each change here.
 
 A coordinator is responsible for the groups (or transactions) of those partitions of its topic that this broker leads.
-When the broker becomes the leader of one, it reads the partition from its start and hands everything to the
-coordinator, in pieces, so that other clients are served meanwhile.
+When the broker becomes the leader of one, :mod:`~corral.kafka.replication.journal_loader` hands it to the coordinator.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import os
 from typing import TYPE_CHECKING, Final, Protocol
 
 from corral.kafka.log.errors import AppendError
 from corral.kafka.log.partition_log import Origin
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.primitives import ProtocolError
-from corral.kafka.records.batch import BatchHeader, Record, read_records
+from corral.kafka.records.batch import BatchHeader, Record
 from corral.kafka.records.keyed import keyed_batch
 from corral.system.errors import StorageError
 from corral.system.native import NATIVE
@@ -29,12 +26,6 @@ if TYPE_CHECKING:
     from corral.system.clock import Clock
 
 log = logging.getLogger(__name__)
-
-_PIECE_BYTES: Final = 64 << 10
-"""What is loaded between two turns of the event loop: about a millisecond of work."""
-
-_REPLICATION_POLL_S: Final = 0.01
-"""The other replicas mostly need a few milliseconds to follow a new leader."""
 
 WRITE_TIMEOUT_MS: Final = 5000
 
@@ -60,7 +51,10 @@ class JournalReader(Protocol):
         """This broker now leads the partition. Until ``finish_loading``, requests get COORDINATOR_LOAD_IN_PROGRESS."""
 
     def load_batch(self, partition: int, header: BatchHeader, records: Sequence[Record]) -> None:
-        """The next batch of the partition. Its header marks control and transactional batches."""
+        """The next batch of the partition. Its header marks control and transactional batches.
+
+        The loader of a compacted journal leaves out what compaction would remove, and batches the rest differently.
+        """
 
     def finish_loading(self, partition: int, now_ms: int) -> None:
         """Everything has been read: serve the groups or transactions of this partition, and start their timers.
@@ -176,87 +170,3 @@ def _once(done: Callable[[ErrorCode], None], timeout_ms: int) -> Callable[[Error
 
     timer = asyncio.get_running_loop().call_later(timeout_ms / 1000, finish, ErrorCode.REQUEST_TIMED_OUT)
     return finish
-
-
-class JournalLoader:
-    """Hands the partitions of an internal topic to its coordinator whenever this broker becomes their leader.
-
-    ``call_soon`` calls a function after other work had its turn.
-    """
-
-    def __init__(
-        self,
-        topic: str,
-        replicas: Replicas,
-        reader: JournalReader,
-        call_soon: Callable[[Callable[[], None]], object],
-        clock: Clock,
-    ) -> None:
-        self._topic = topic
-        self._reader = reader
-        self._call_soon = call_soon
-        self._clock = clock
-        self._loaded: dict[int, object] = {}
-        """Partitions that the coordinator has or is being given, each with an object that stands for this loading."""
-        self._epochs: dict[int, int] = {}
-        """The last leader epochs of these partitions."""
-        replicas.on_leadership.append(self._leadership_changed)
-
-    def _leadership_changed(self, partition: Partition) -> None:
-        if partition.topic != self._topic:
-            return
-        index, epoch = partition.index, partition.leader_epoch
-        # In an epoch of which this broker has not heard, another one may have been the coordinator. What it has told
-        # others has a newer epoch than what this one would tell them.
-        has_missed_epochs = epoch > self._epochs.get(index, epoch) + 1
-        if (has_missed_epochs or not partition.is_leader) and self._loaded.pop(index, None) is not None:
-            self._reader.unload(index)
-        if not partition.is_leader:
-            self._epochs.pop(index, None)
-            return
-        self._epochs[index] = epoch
-        if index not in self._loaded:
-            loading = self._loaded[index] = object()
-            self._reader.start_loading(index, epoch)
-            self._load(partition, partition.log.start_offset, loading)
-
-    def _load(self, partition: Partition, offset: int, loading: object, needed: int | None = None) -> None:
-        """Load the next piece, from ``offset`` on. Serve clients when the records before ``needed`` are replicated.
-
-        A coordinator may answer without a write: a partition is part of a transaction already. If the records that say
-        so were lost with this broker, the next coordinator would not know it.
-        """
-        if self._loaded.get(partition.index) is not loading:
-            return
-        try:
-            next_offset = self._load_piece(partition, offset)
-        except (StorageError, OSError, ProtocolError) as error:
-            log.warning(
-                "cannot load %r from offset %d on, so its coordinator serves no clients: %s", partition, offset, error
-            )
-            return
-        if next_offset != offset:
-            self._call_soon(lambda: self._load(partition, next_offset, loading, needed))
-            return
-        if needed is None:
-            needed = offset
-        # With too few replicas nothing counts as replicated. Then this broker still has all that the others have.
-        if partition.high_watermark >= needed or not partition.has_enough_replicas:
-            self._reader.finish_loading(partition.index, self._clock.monotonic_ms())
-        else:
-            # Others may write the ends of transactions meanwhile, so it goes on with loading.
-            asyncio.get_running_loop().call_later(_REPLICATION_POLL_S, self._load, partition, offset, loading, needed)
-
-    def _load_piece(self, partition: Partition, offset: int) -> int:
-        """Load some batches. Returns the offset after them; ``offset`` itself at the end of the log."""
-        found = partition.read(offset, _PIECE_BYTES, partition.log.end_offset, at_least_one=True)
-        data = memoryview(os.pread(found.descriptor, found.size, found.position) if found.size else b"")
-        position = 0
-        while position < len(data):
-            header = BatchHeader.at(data, position)
-            if header.record_count:
-                batch = data[position : position + header.size]
-                self._reader.load_batch(partition.index, header, list(read_records(batch, header)))
-            position += header.size
-            offset = header.last_offset + 1
-        return offset

@@ -3,7 +3,7 @@
 
 /* The same number stands in `corral/system/native.py`. To be raised in both with each change of what Python sees:
  * functions, arguments, results, and the slots that are read. */
-enum { INTERFACE = 25 };
+enum { INTERFACE = 26 };
 
 static struct PyModuleDef definition = {
     PyModuleDef_HEAD_INIT,
@@ -36,6 +36,7 @@ PyMODINIT_FUNC PyInit__native(void) {
         add_keyed_batch,
         add_markers,
         add_message_codec,
+        add_newest_records,
         add_offset_commit,
         add_packets,
         add_partition,

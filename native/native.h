@@ -104,6 +104,7 @@ int add_key_offsets(PyObject *module);
 int add_keyed_batch(PyObject *module);
 int add_markers(PyObject *module);
 int add_message_codec(PyObject *module);
+int add_newest_records(PyObject *module);
 int add_offset_commit(PyObject *module);
 int add_packets(PyObject *module);
 int add_partition(PyObject *module);

@@ -283,9 +283,10 @@ _Answer = TypeVar("_Answer", bound=Message)
 
 
 def ask(port: int, request: Message, version: int, answer: type[_Answer]) -> _Answer:
-    """Send one request of a version that is not flexible, on a connection of its own."""
+    """Send one request, on a connection of its own."""
     head = request.API_KEY.to_bytes(2) + version.to_bytes(2) + bytes(4) + b"\0\5bench"
-    body = head + bytes(request.encode(version))
+    no_tags = bytes(version in request.FLEXIBLE)
+    body = head + no_tags + bytes(request.encode(version))
     connecting = socket.create_connection(("127.0.0.1", port), timeout=_LIMIT_S)
     with connecting as connection, connection.makefile("rb") as stream:
         connection.sendall(len(body).to_bytes(4) + body)
@@ -293,7 +294,7 @@ def ask(port: int, request: Message, version: int, answer: type[_Answer]) -> _An
         data = stream.read(size)
         if not size or len(data) < size:
             raise OSError("the broker has closed the connection")
-    return answer.decode(data, version, 4)
+    return answer.decode(data, version, 4 + len(no_tags))
 
 
 def chosen_sides(bench: Bench) -> list[BrokerSide]:

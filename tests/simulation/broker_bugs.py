@@ -23,7 +23,7 @@ from corral.kafka.metadata.producer_ids import ProducerIds
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.replication.fetcher import Fetcher
 from corral.kafka.replication.followers import Followers
-from corral.kafka.replication.journal import JournalLoader
+from corral.kafka.replication.journal_loader import JournalLoader
 from corral.kafka.replication.partition import Partition
 from corral.kafka.server.coordinators import offset_commits
 from corral.kafka.server.fetch import followers as follower_fetch
@@ -217,8 +217,8 @@ def some_commits_forgotten(patch: Patch) -> None:
 def coordinator_serves_before_it_has_loaded(patch: Patch) -> None:
     """The new coordinator of a group answers before it has read the log."""
 
-    def hasty(self: JournalLoader, partition: Partition, offset: int, loading: object) -> None:
-        self._reader.finish_loading(partition.index, self._clock.monotonic_ms())
+    async def hasty(self: JournalLoader, partition: Partition) -> bool:
+        return True
 
     patch.setattr(JournalLoader, "_load", hasty)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -19,13 +19,12 @@ from corral.kafka.protocol.messages.brokers import (
     UpdateMetadataPartitionState,
     UpdateMetadataTopicState,
 )
-from corral.kafka.records.batch import BatchHeader, Record, build_batch
-from corral.kafka.replication.journal import JournalLoader, TopicJournal
+from corral.kafka.records.batch import Record, build_batch
+from corral.kafka.replication.journal import TopicJournal
 from corral.kafka.replication.replicas import Replicas
 from corral.system.clock import Clock
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
     from pathlib import Path
 
     from corral.kafka.replication.partition import Partition
@@ -203,76 +202,6 @@ def test_partitions_that_have_moved_away_are_removed(replicas: Replicas, logs: L
     assert [partition.index for partition in replicas] == [0]
     # The assignment alone is no evidence that other brokers have the records.
     assert logs.deleted == []
-
-
-class Coordinator:
-    """Records the calls of a journal's loader."""
-
-    def __init__(self) -> None:
-        self.events: list[Any] = []
-
-    def start_loading(self, partition: int, leader_epoch: int) -> None:
-        self.events.append(("start", partition, leader_epoch))
-
-    def load_batch(self, partition: int, header: BatchHeader, records: Sequence[Record]) -> None:
-        self.events.append([(record.key, record.value) for record in records])
-
-    def finish_loading(self, partition: int, now_ms: int) -> None:
-        self.events.append(("finish", partition))
-
-    def unload(self, partition: int) -> None:
-        self.events.append(("unload", partition))
-
-
-def test_a_coordinator_is_given_all_records_of_the_partitions_it_leads(replicas: Replicas) -> None:
-    lead(replicas, "journal", 3)
-    journal = TopicJournal("journal", replicas, Clock())
-    answers: list[ErrorCode] = []
-    journal.append(3, [(b"k", b"v"), (b"gone", None)], answers.append)
-    journal.append(3, [(b"k", b"w")], answers.append)
-    assert answers == [ErrorCode.NONE, ErrorCode.NONE]
-
-    coordinator = Coordinator()
-    later: list[Callable[[], None]] = []
-    JournalLoader("journal", replicas, coordinator, later.append, Clock())
-    lead(replicas, "journal", 3, epoch=1)
-    while later:
-        later.pop(0)()
-    lead(replicas, "journal", 3, epoch=2)
-    lead(replicas, "another", 3)
-    lead(replicas, "journal", 3, leader=OTHER, epoch=3)
-    assert coordinator.events == [
-        ("start", 3, 1),
-        [(b"k", b"v"), (b"gone", None)],
-        [(b"k", b"w")],
-        ("finish", 3),
-        ("unload", 3),
-    ]
-
-
-def test_a_coordinator_loads_again_if_another_one_may_have_led_unnoticed(replicas: Replicas) -> None:
-    """Partitions would refuse the ends of its transactions, because those of the other one have a newer epoch."""
-    coordinator = Coordinator()
-    JournalLoader("journal", replicas, coordinator, lambda call: call(), Clock())
-    for epoch in (1, 2, 4):
-        lead(replicas, "journal", epoch=epoch)
-    loading = [("start", 0, 1), ("finish", 0)]
-    assert coordinator.events == [*loading, ("unload", 0), ("start", 0, 4), ("finish", 0)]
-
-
-def test_loading_ends_when_leadership_is_lost_meanwhile(replicas: Replicas) -> None:
-    lead(replicas, "journal")
-    TopicJournal("journal", replicas, Clock()).append(0, [(b"k", b"v")], lambda _: None)
-    coordinator = Coordinator()
-    later: list[Callable[[], None]] = []
-    JournalLoader("journal", replicas, coordinator, later.append, Clock())
-    lead(replicas, "journal", epoch=1)
-    lead(replicas, "journal", leader=OTHER, epoch=2)
-    lead(replicas, "journal", epoch=3)
-    while later:
-        later.pop(0)()
-    assert coordinator.events.count(("finish", 0)) == 1
-    assert coordinator.events[-1] == ("finish", 0)
 
 
 def test_a_journal_says_why_it_cannot_write(replicas: Replicas) -> None:

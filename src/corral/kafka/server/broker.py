@@ -31,7 +31,8 @@ from corral.kafka.quotas.throttling import Throttling
 from corral.kafka.replication.fetcher import Fetchers
 from corral.kafka.replication.isr_expiry import IsrExpiry
 from corral.kafka.replication.isr_requests import IsrRequests
-from corral.kafka.replication.journal import JournalLoader, TopicJournal
+from corral.kafka.replication.journal import TopicJournal
+from corral.kafka.replication.journal_loader import JournalLoader
 from corral.kafka.replication.quotas import ReplicationQuotas
 from corral.kafka.replication.replicas import Replicas
 from corral.kafka.replication.scrubber import Scrubber
@@ -204,7 +205,7 @@ class Broker:
         """Return once clients can connect. Raises StorageError, OSError, ConfigError."""
         self.loop = asyncio.get_running_loop()
         self._connect_to_others()
-        JournalLoader(OFFSETS, self.replicas, self.groups, self.loop.call_soon, self.clock)
+        self._group_loader = JournalLoader(OFFSETS, self.replicas, self.groups, self._machine, is_compacted=True)
         self.groups.timers.on_earlier_deadline = self._group_timer.update
         self.metadata.on_update(self.groups.topics_changed)
         try:
@@ -328,7 +329,7 @@ class Broker:
             lambda topic: member.topics.create(topic),  # noqa: PLW0108 - built when the broker registers
         )
         self.share_groups = ShareGroups(
-            self.clock,
+            self._machine,
             dead_letters,
             member.entity_configs,
             self.links,
@@ -398,7 +399,7 @@ class Broker:
         member = self.member
         self._transactions = Transactions(
             self.config.transactions,
-            self.clock,
+            self._machine,
             self.groups,
             self.links,
             self.logs,
@@ -604,6 +605,7 @@ class Broker:
         self.scrubber.close()
         self.controller_channel.close()
         self.links.close()
+        self._group_loader.stop()
         self._group_timer.stop()
         self.share_groups.stop()
         self._transactions.close()

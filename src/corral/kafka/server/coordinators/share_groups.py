@@ -14,7 +14,8 @@ from corral.kafka.groups.share.state import ShareKey, ShareStates
 from corral.kafka.metadata.features import FeatureLevels
 from corral.kafka.metadata.internal_topics import SHARE_GROUPS
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.replication.journal import JournalLoader, TopicJournal
+from corral.kafka.replication.journal import TopicJournal
+from corral.kafka.replication.journal_loader import JournalLoader
 from corral.kafka.server.coordinators.share_state_store import ShareStateStore
 from corral.kafka.server.coordinators.timer import Timer
 from corral.kafka.server.group_configs import group_entity
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
     from corral.kafka.replication.partition import Partition
     from corral.kafka.replication.replicas import Replicas
     from corral.kafka.server.coordinators.dead_letters import DeadLetters
-    from corral.system.clock import Clock
+    from corral.system.host import Machine
 
 log = logging.getLogger(__name__)
 
@@ -38,7 +39,7 @@ class ShareGroups:
 
     def __init__(
         self,
-        clock: Clock,
+        machine: Machine,
         dead_letters: DeadLetters,
         entity_configs: EntityConfigs,
         links: Links,
@@ -56,6 +57,7 @@ class ShareGroups:
         self._find_offset = find_offset
         self._metadata = metadata
         self._replicas = replicas
+        clock = machine.clock
         timers = Timers()
         self._timer = Timer(timers, clock)
         timers.on_earlier_deadline = self._timer.update
@@ -76,7 +78,7 @@ class ShareGroups:
         )
         self.sessions = ShareSessions(sessions_max)
         self._tasks: set[asyncio.Task[None]] = set()
-        JournalLoader(SHARE_GROUPS, replicas, self.states, loop.call_soon, clock)
+        self._loader = JournalLoader(SHARE_GROUPS, replicas, self.states, machine, is_compacted=False)
         replicas.on_leadership.append(self.readers.leadership_changed)
 
     def _find_partition(self, key: ShareKey) -> Partition | None:
@@ -86,6 +88,7 @@ class ShareGroups:
         """Let nothing happen any more."""
         self.store.close()
         self._dead_letters.close()
+        self._loader.stop()
         self._timer.stop()
         for task in self._tasks:
             task.cancel()

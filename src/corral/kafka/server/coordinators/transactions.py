@@ -15,7 +15,8 @@ from corral.kafka.protocol.messages.transactions import (
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 )
-from corral.kafka.replication.journal import JournalLoader, TopicJournal
+from corral.kafka.replication.journal import TopicJournal
+from corral.kafka.replication.journal_loader import JournalLoader
 from corral.kafka.server.coordinators.request_batcher import RequestBatcher
 from corral.kafka.server.coordinators.timer import Timer
 from corral.kafka.server.deleted_topics import DeletedTopics
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
     from corral.kafka.protocol.partitions import PartitionKey
     from corral.kafka.protocol.schema import Message
     from corral.kafka.replication.replicas import Replicas
-    from corral.system.clock import Clock
+    from corral.system.host import Machine
 
 
 class Transactions:
@@ -46,7 +47,7 @@ class Transactions:
     def __init__(
         self,
         settings: TransactionSettings,
-        clock: Clock,
+        machine: Machine,
         groups: GroupCoordinator,
         links: Links,
         logs: LogManager,
@@ -64,6 +65,7 @@ class Transactions:
         )
         metadata.on_update(lambda: self._requests.keep_only(metadata.is_alive))
         self._deleted = DeletedTopics(zookeeper)
+        clock = machine.clock
         timers = Timers()
         self._timer = Timer(timers, clock)
         timers.on_earlier_deadline = self._timer.update
@@ -78,7 +80,7 @@ class Transactions:
             timers,
             clock.wall_ms,
         )
-        JournalLoader(TRANSACTIONS, replicas, self.coordinator, loop.call_soon, clock)
+        self._loader = JournalLoader(TRANSACTIONS, replicas, self.coordinator, machine, is_compacted=True)
         self.admission = TransactionAdmission(clock, links, loop, metadata, node_id, replicas, self.coordinator)
         self.markers = MarkerHandlers(clock, groups, metadata, replicas, self.admission)
 
@@ -87,6 +89,7 @@ class Transactions:
         self.admission.close()
         self._deleted.close()
         self._requests.close()
+        self._loader.stop()
         self._timer.stop()
 
     def _leader_of(self, topic: str, partition: int) -> int | None:

@@ -79,6 +79,8 @@ spec:
                 fieldRef: {fieldPath: metadata.name}
             - {name: KAFKA_ADVERTISED_LISTENERS, value: "PLAINTEXT://$(POD_NAME).corral-brokers:9092"}
             - {name: KAFKA_ZOOKEEPER_CONNECT, value: "corral-coordination:2181"}
+            # Wait a day for the coordination service. A broker that gave up would be restarted with growing delays.
+            - {name: KAFKA_ZOOKEEPER_CONNECTION_TIMEOUT_MS, value: "86400000"}
             - {name: KAFKA_DEFAULT_REPLICATION_FACTOR, value: "3"}
             - {name: KAFKA_MIN_INSYNC_REPLICAS, value: "2"}
             # The brokers' own topics, for consumer groups, transactions and queues.

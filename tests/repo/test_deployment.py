@@ -88,6 +88,16 @@ def test_pods_of_nodes(tmp_path: Path) -> None:
     assert specs[pods["serviceName"] + " Service"]["publishNotReadyAddresses"]
 
 
+@pytest.mark.parametrize("name", ["coordination", "brokers", "nodes"])
+def test_pods_may_wait_for_each_other_after_an_outage(name: str) -> None:
+    specs = {(each["kind"], each["metadata"]["name"]): each["spec"] for each in manifests(name)}
+    (pods,) = (spec for (kind, _), spec in specs.items() if kind == "StatefulSet")
+    (container,) = pods["template"]["spec"]["containers"]
+    assert pods["podManagementPolicy"] == "Parallel"
+    assert specs["Service", pods["serviceName"]]["publishNotReadyAddresses"]
+    assert {container[probe]["httpGet"]["path"] for probe in ("startupProbe", "livenessProbe")} == {"/livez"}
+
+
 def test_systemd_is_told(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as supervisor:
         supervisor.bind(str(tmp_path / "notify"))

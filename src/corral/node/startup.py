@@ -14,7 +14,7 @@ from corral.node.member_settings import MemberSettings
 from corral.node.record import QuorumRecord
 from corral.node.voter_list import ChangedVotersError, choose_record
 from corral.system.errors import StorageError
-from corral.zookeeper.storage.files import CURRENT_EPOCH, VERSION_DIRECTORY
+from corral.zookeeper.storage.files import CURRENT_EPOCH, VERSION_DIRECTORY, list_logs
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -151,11 +151,11 @@ def stored_cluster_id(node_id: int, directories: Sequence[Path]) -> str | None:
 
 
 def _stored_epoch(directory: Path) -> int | None:
-    """The last epoch in which the controller has led or followed; None if it has no data."""
+    """The last epoch in which the controller has led or followed; None if it has no data, -1 if it is unknown."""
     try:
         return int((directory / VERSION_DIRECTORY / CURRENT_EPOCH).read_bytes())
     except FileNotFoundError:
-        return None
+        return -1 if list_logs(directory / VERSION_DIRECTORY) else None
     except (OSError, ValueError):
         # The member reports the damage.
         return -1

@@ -40,7 +40,7 @@ def choose_record(
 ) -> QuorumRecord:
     """As in Kafka, a dynamic quorum stays dynamic, and a static one becomes dynamic when the file drops its voters.
 
-    ``epoch`` is that of the controller's data; None if it has none. Raises ChangedVotersError.
+    ``epoch`` is that of the controller's data; None if it has none, -1 if it is unknown. Raises ChangedVotersError.
     """
     if stored is None:
         if node.voters:
@@ -50,7 +50,7 @@ def choose_record(
         return QuorumRecord({node.node_id: node.own_address} if node.names_only_itself else {})
     if stored.is_dynamic and stored.voters:
         return stored
-    if epoch is not None and stored.alone_in_epoch == epoch and node.node_id in stored.voters:
+    if epoch not in (None, -1) and stored.alone_in_epoch == epoch and node.node_id in stored.voters:
         # The longer list has never had a leader, so it can be taken back.
         stored = replace(stored, voters={node.node_id: stored.voters[node.node_id]}, alone_in_epoch=None)
     if not node.voters:

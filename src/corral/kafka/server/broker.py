@@ -91,6 +91,7 @@ from corral.kafka.server.produce.context import ProduceContext
 from corral.kafka.server.reconfiguration import Reconfigurer
 from corral.kafka.server.requests.dispatch import Dispatcher
 from corral.kafka.server.requests.request import Handler
+from corral.kafka.server.restored_metadata import RestoreDetector
 from corral.kafka.server.self_fencing import SelfFencing
 from corral.kafka.server.shutdown import ControlledShutdown
 from corral.system.errors import StorageError
@@ -147,6 +148,7 @@ class Broker:
             machine=machine,
         )
         self.replicas = Replicas(config.broker_id, self.logs, self.clock)
+        self._restore_detector = RestoreDetector(self.logs, self.member, machine, self._fail)
         self.batch_work = BatchWork(machine)
         self.replication_quotas = ReplicationQuotas(config.replication_quotas, self.clock)
         self.tiers: Tiers | None = None
@@ -219,6 +221,7 @@ class Broker:
             self.logs.abandon()
             raise
         self.scrubber.start(self.logs, self.metadata)
+        self._restore_detector.start()
         self.is_started = True
 
     def _connect_to_others(self) -> None:
@@ -316,6 +319,7 @@ class Broker:
     async def _start_storage(self) -> None:
         """Open the logs, which takes long after a crash, and build what follows their leadership."""
         config, member = self.config, self.member
+        await self._restore_detector.check()
         member.generation = await open_logs(self.logs, member, self._machine)
         self.replicas.report_logs = partial(report_logs, self.logs, member.generation.number)
         dead_letters = DeadLetters(
@@ -547,10 +551,13 @@ class Broker:
         self.replicas.go_offline(partitions)
         failures = [directory.failure for directory in self.logs.directories]
         if all(failures):
-            self.failed = failures[0]
-            self.stopped.set()
+            self._fail(failures[0])
         else:
             self._request_roles()
+
+    def _fail(self, error: StorageError | None) -> None:
+        self.failed = error
+        self.stopped.set()
 
     def _request_roles(self) -> None:
         """Let the controller send the roles of all replicas again. It learns from the responses which are offline."""
@@ -573,6 +580,7 @@ class Broker:
         await self._leave()
         await self.socket_server.close_listeners()
         self.connections.close_all()
+        await self._restore_detector.record_stop()
         self.logs.end_work()
         broker_epoch = self.controller.broker_epoch
         # The coordination service may run on the same event loop.
@@ -592,6 +600,7 @@ class Broker:
         if self.tiers is not None:
             await self.tiers.stop()
         await self.member.leave()
+        self._restore_detector.close()
         self._ownership.close()
         if self.acls is not None:
             await self.acls.stop()

@@ -107,6 +107,9 @@ class DirectoryIntegrity:
         self.directory_id = new_id if last is None else last.directory_id
         self._incidents: dict[PartitionKey, Incidents] = {}
         self._flushing: set[PartitionKey] = set()
+        if start.last_generation and not start.last_directory_ids:
+            # The metadata is the old copy, and the broker has reported that.
+            return
         if start.last_generation and not _is_current(last, start):
             log.warning(
                 "%s is not as this broker has left it: it is %s. Its replicas count as incomplete until they are in "

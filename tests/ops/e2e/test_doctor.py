@@ -131,6 +131,7 @@ def test_a_broker_with_tls_everywhere(tmp_path: Path) -> None:
         f"ssl.client.auth=required\nssl.keystore.location={own}\nssl.truststore.location={trust}\n"
         f"zookeeper.connect=127.0.0.1:{secure_port}\nzookeeper.ssl.client.enable=true\n"
         f"zookeeper.ssl.keystore.location={own}\nzookeeper.ssl.truststore.location={trust}\n"
+        "offsets.topic.replication.factor=3\n"
     )
     client_file = tmp_path / "client.properties"
     lines = f"ssl.truststore.location={trust}\nssl.keystore.location={own}\n"

@@ -14,7 +14,7 @@ from corral import client
 from corral.cli.options import log_level_option
 from corral.cli.servers.broker_options import broker_options
 from corral.cli.servers.foreground import announce_console, own_command
-from corral.kafka.metadata.internal_topics import OFFSETS
+from corral.kafka.metadata.internal_topics import OFFSETS, fewest_replicas
 from corral.kafka.metadata.registration import MembershipError
 from corral.kafka.metadata.znodes import ZnodeDataError
 from corral.ops.processes.broker_arguments import BrokerArguments, is_port_taken
@@ -65,11 +65,12 @@ def started(services: Services) -> None:
 
 
 def _warn_of_too_few_brokers(services: Services) -> None:
-    """A lone broker with Kafka's defaults takes records, but its consumer groups wait for ever."""
+    """A lone broker with the settings of a cluster takes records, but its consumer groups wait for ever."""
     broker = services.broker
     if broker is None or (broker.config.node is not None and len(broker.config.node.controllers) > 1):
         return
-    replicas = broker.config.internal_topics.offsets_topic_replication_factor
+    min_isr = broker.member.topic_configs[OFFSETS].min_insync_replicas
+    replicas = fewest_replicas(OFFSETS, broker.config.internal_topics, broker.config.texts, min_isr)
     if len(broker.metadata.brokers) == 1 and replicas > 1 and OFFSETS not in broker.metadata.topics:
         log.warning(
             "consumer groups work only when %d brokers run. If this one stays alone, set"

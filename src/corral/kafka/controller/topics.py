@@ -5,31 +5,52 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from itertools import chain
 from random import Random
 from typing import Final, NamedTuple
 
-from corral.client import BadVersionError, Client, ConnectionLoss, KeeperError, NodeExistsError, NoNodeError
+from corral.client import (
+    BadVersionError,
+    Client,
+    ConnectionLoss,
+    KeeperError,
+    NodeExistsError,
+    NoNodeError,
+    TransactionError,
+)
 from corral.kafka.controller.capacity import Capacity, CapacityError
 from corral.kafka.controller.controller import Controller
 from corral.kafka.controller.placement import ALL_CORDONED, PlacementError, place_more_replicas, place_replicas
+from corral.kafka.controller.short_topics import ShortMark, mark_path
 from corral.kafka.metadata.cache import MetadataCache
 from corral.kafka.metadata.entity_configs import EntityConfigs
-from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS, InternalTopicSettings, internal_topic
+from corral.kafka.metadata.internal_topics import (
+    INTERNAL_TOPICS,
+    MIN_ISR,
+    MIN_ISR_KEYS,
+    InternalTopic,
+    InternalTopicSettings,
+    fewest_replicas,
+    internal_topic,
+)
 from corral.kafka.metadata.registration import random_id
+from corral.kafka.metadata.roster import stopped_brokers
 from corral.kafka.metadata.topic_configs import TopicConfigs
 from corral.kafka.metadata.znodes import (
+    CONFIG_CHANGES,
     TOPIC_DELETIONS,
     PartitionAssignment,
     TopicAssignment,
+    config_path,
     encode_config,
+    encode_config_change,
     topic_path,
 )
 from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.limits import TOPIC_PARTITIONS_MAX, ZNODE_BYTES_MAX
-from corral.kafka.protocol.messages.topics import CreatableTopic, CreatableTopicConfig, CreatePartitionsTopic
+from corral.kafka.protocol.messages.topics import CreatableTopic, CreatePartitionsTopic
 from corral.system.memory import memory_limit_bytes
 from corral.system.settings.errors import ConfigError
 from corral.system.turns import Turn
@@ -81,8 +102,11 @@ class Topics:
         entity_configs: EntityConfigs,
         topic_configs: TopicConfigs,
         internal_topics: InternalTopicSettings,
+        given: Container[str],
         random: Random,
     ) -> None:
+        """``given`` has the keys that are set in the broker's configuration."""
+        self._given = given
         self._controller = controller
         self._internal_topics = internal_topics
         self._zookeeper: Client = controller.zookeeper
@@ -114,7 +138,7 @@ class Topics:
             )
         async with self._planning:
             # The order of the checks is Kafka's.
-            placed = None if topic.assignments else self._place(topic)
+            placed = None if topic.assignments else await self._place(topic)
             check_name(name)
             if colliding := self._metadata.colliding_topics(name):
                 message = f"Topic '{name}' collides with existing topics: {', '.join(colliding)}"
@@ -140,7 +164,12 @@ class Topics:
             check_name(name)
         except TopicError:
             return False
-        return await self._zookeeper.exists(topic_path(name)) is not None
+        return await self._has_znodes(name)
+
+    async def _has_znodes(self, name: str) -> bool:
+        """The request to delete a topic is removed last. Until then, a new topic could lose its settings."""
+        paths = topic_path(name), f"{TOPIC_DELETIONS}/{name}"
+        return any(await asyncio.gather(*map(self._zookeeper.exists, paths)))
 
     def _check_size(self, name: str, count: int, added: int) -> None:
         """Raise TopicError or CapacityError unless a topic may get ``added`` partitions, to have ``count`` in all."""
@@ -196,7 +225,7 @@ class Topics:
             else:
                 return True
 
-    def _place(self, topic: CreatableTopic) -> list[tuple[int, ...]]:
+    async def _place(self, topic: CreatableTopic) -> list[tuple[int, ...]]:
         settings = self._controller.settings
         partitions = settings.num_partitions if topic.num_partitions == -1 else topic.num_partitions
         replicas = settings.default_replication_factor if topic.replication_factor == -1 else topic.replication_factor
@@ -205,20 +234,29 @@ class Topics:
         if replicas <= 0:
             raise TopicError(ErrorCode.INVALID_REPLICATION_FACTOR, "Replication factor must be larger than 0.")
         self._check_size(topic.name, partitions, partitions)
-        try:
-            return place_replicas(self._racks(), partitions, replicas, self._random)
-        except PlacementError as error:
-            raise TopicError(ErrorCode.INVALID_REPLICATION_FACTOR, str(error)) from None
+        racks, stopped = await self._brokers(replicas)
+        return place_replicas(racks, partitions, replicas, self._random, stopped)
 
-    def _racks(self) -> dict[int, str | None]:
-        """The brokers that take new replicas: not those whose log directories are all cordoned (KIP-1066)."""
-        return {each.id: each.rack for each in self._metadata.brokers.values() if not self._is_cordoned(each.id)}
+    async def _brokers(self, wanted: int) -> tuple[dict[int, str | None], set[int]]:
+        """The racks of the brokers that take new replicas, and which of those brokers do not run.
+
+        Brokers whose log directories are all cordoned take none (KIP-1066).
+        """
+        live, cluster = self._metadata.brokers, self._controller.cluster
+        racks = {each.id: each.rack for each in live.values() if not self._is_cordoned(each.id)}
+        stopped = {broker for broker in racks if cluster is not None and cluster.is_leaving(broker)}
+        if len(racks) < wanted:
+            for broker, last in (await stopped_brokers(self._zookeeper, live)).items():
+                if not self._is_cordoned(broker):
+                    racks[broker] = last.rack
+                    stopped.add(broker)
+        return racks, stopped
 
     def _is_cordoned(self, broker: int) -> bool:
         return ALL_CORDONED in self._entity_configs[f"brokers/{broker}"]
 
     def _check_cordons(self, placed: Sequence[Sequence[int]]) -> None:
-        for broker in sorted(set(chain.from_iterable(placed)) & self._metadata.brokers.keys()):
+        for broker in sorted(set(chain.from_iterable(placed))):
             if self._is_cordoned(broker):
                 raise TopicError(
                     ErrorCode.INVALID_REPLICA_ASSIGNMENT,
@@ -234,10 +272,7 @@ class Topics:
             )
         config = {each.name: each.value or "" for each in topic.configs}
         _check_znode(f"The configuration of topic '{topic.name}'", encode_config(config), ErrorCode.INVALID_CONFIG)
-        try:
-            self._topic_configs.check(config)
-        except ConfigError as error:
-            raise TopicError(ErrorCode.INVALID_CONFIG, str(error)) from None
+        self._topic_configs.check(config)
         return config
 
     @property
@@ -249,21 +284,64 @@ class Topics:
         """Create a topic that a client or a coordinator needs, if it does not exist. Raises TopicError."""
         running = self._creating.get(name)
         if running is None:
-            topic = CreatableTopic(name=name, num_partitions=-1, replication_factor=-1)
-            internal = internal_topic(name, self._internal_topics)
-            if internal is not None:
-                topic.num_partitions, topic.replication_factor = internal.partitions, internal.replicas
-                topic.configs = [CreatableTopicConfig(name=key, value=text) for key, text in internal.config.items()]
-            running = self._creating[name] = asyncio.ensure_future(self._create_missing(topic))
+            running = self._creating[name] = asyncio.ensure_future(self._create_missing(name))
             running.add_done_callback(lambda _: self._creating.pop(name))
         await asyncio.shield(running)
 
-    async def _create_missing(self, topic: CreatableTopic) -> None:
+    async def _create_missing(self, name: str) -> None:
+        internal = internal_topic(name, self._internal_topics)
         try:
-            await self.create(topic)
+            if internal is None:
+                await self.create(CreatableTopic(name=name, num_partitions=-1, replication_factor=-1))
+            else:
+                with _reported_to_client():
+                    await self._create_internal(name, internal)
         except TopicError as error:
             if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
                 raise
+
+    async def _create_internal(self, name: str, wanted: InternalTopic) -> None:
+        """In a cluster with too few brokers the topic begins short, as far as the settings allow that."""
+        if await self._exists(name):
+            return
+        self._check_size(name, wanted.partitions, wanted.partitions)
+        racks, stopped = await self._brokers(wanted.replicas)
+        fewest = fewest_replicas(
+            name, self._internal_topics, self._given, self._topic_configs[name].min_insync_replicas
+        )
+        replicas = wanted.replicas if len(racks) >= wanted.replicas else max(fewest, len(racks) - len(stopped))
+        placed = place_replicas(racks, wanted.partitions, replicas, self._random, stopped)
+        config, mark = dict(wanted.config), None
+        if replicas < wanted.replicas:
+            mark = ShortMark(wanted.replicas, 0, placed[0])
+            if MIN_ISR in config and MIN_ISR_KEYS[name] not in self._given:
+                # With two replicas and a minimum of two, the stop of either broker would block the topic.
+                mark, config[MIN_ISR] = mark._replace(min_isr=int(config[MIN_ISR])), "1"
+        self._topic_configs.check(config)
+        async with self._planning:
+            data = await self._grow(name, TopicAssignment(random_id(self._random), {}), placed, validate_only=False)
+        with self._released_on_error(name):
+            await self._zookeeper.persist(lambda: self._write_internal(name, config, data, mark))
+        if mark is not None:
+            log.info("%s begins with %d of %d replicas, and gains more as brokers join", name, replicas, mark.replicas)
+
+    async def _write_internal(
+        self, name: str, config: Mapping[str, str], assignment: bytes, mark: ShortMark | None
+    ) -> None:
+        """Write all or nothing: brokers that count differently may create the topic at the same time."""
+        entity = f"topics/{name}"
+        await self._write_new(config_path(entity), encode_config(config))
+        try:
+            async with self._zookeeper.transaction() as transaction:
+                transaction.set(config_path(entity), encode_config(config))
+                transaction.create(f"{CONFIG_CHANGES}/config_change_", encode_config_change(entity), sequential=True)
+                transaction.create(topic_path(name), assignment)
+                if mark is not None:
+                    transaction.create(mark_path(name), mark.encode())
+        except TransactionError as error:
+            if isinstance(error.__cause__, NodeExistsError):
+                raise TopicError(ErrorCode.TOPIC_ALREADY_EXISTS) from None
+            raise
 
     # Growth
 
@@ -289,7 +367,7 @@ class Topics:
                 )
             async with self._planning:
                 data = await self._grow(
-                    name, assignment, self._place_more(request, assignment), validate_only=validate_only
+                    name, assignment, await self._place_more(request, assignment), validate_only=validate_only
                 )
             try:
                 if not validate_only:
@@ -299,7 +377,7 @@ class Topics:
                 continue
             return len(assignment.partitions)
 
-    def _place_more(self, request: CreatePartitionsTopic, assignment: TopicAssignment) -> list[tuple[int, ...]]:
+    async def _place_more(self, request: CreatePartitionsTopic, assignment: TopicAssignment) -> list[tuple[int, ...]]:
         old_count = len(assignment.partitions)
         added = request.count - old_count
         if added < 0:
@@ -312,23 +390,26 @@ class Topics:
         self._check_size(request.name, request.count, added)
         first = assignment.partitions[0].replicas
         if request.assignments is None:
-            try:
-                return place_more_replicas(self._racks(), first, old_count, request.count)
-            except PlacementError as error:
-                raise TopicError(ErrorCode.INVALID_REPLICATION_FACTOR, str(error)) from None
+            racks, stopped = await self._brokers(len(first))
+            return place_more_replicas(racks, first, old_count, request.count, stopped)
         if len(request.assignments) != added:
             raise TopicError(
                 ErrorCode.INVALID_REPLICA_ASSIGNMENT,
                 f"Increasing the number of partitions by {added} but {len(request.assignments)} assignments provided.",
             )
         placed = [tuple(each.broker_ids) for each in request.assignments]
-        unknown = sorted({broker for each in placed for broker in each} - self._metadata.brokers.keys())
+        live = self._metadata.brokers.keys()
+        unknown = sorted(
+            set(chain.from_iterable(placed)).difference(live, await stopped_brokers(self._zookeeper, live))
+        )
         if unknown:
             raise TopicError(
                 ErrorCode.INVALID_REPLICA_ASSIGNMENT,
                 f"Unknown broker(s) in replica assignment: {', '.join(map(str, unknown))}.",
             )
         _check_assignment({0: first, **dict(enumerate(placed, 1))})
+        if any(map(live.isdisjoint, placed)):
+            raise TopicError(ErrorCode.INVALID_REPLICA_ASSIGNMENT, "All brokers of a new partition are fenced.")
         self._check_cordons(placed)
         return placed
 
@@ -372,16 +453,20 @@ class Topics:
         with suppress(TimeoutError, KeeperError):
             async with asyncio.timeout(timeout_ms / 1000):
                 for name in names:
-                    while await self._zookeeper.exists(topic_path(name)):
+                    while await self._has_znodes(name):
                         await asyncio.sleep(_ZNODE_POLL_S)
         return True
 
 
 @contextmanager
 def _reported_to_client() -> Iterator[None]:
-    """Turn errors of ZooKeeper and exceeded limits into errors for the client."""
+    """Turn errors of ZooKeeper, of settings and of placement, and exceeded limits, into errors for the client."""
     try:
         yield
+    except ConfigError as error:
+        raise TopicError(ErrorCode.INVALID_CONFIG, str(error)) from None
+    except PlacementError as error:
+        raise TopicError(ErrorCode.INVALID_REPLICATION_FACTOR, str(error)) from None
     except CapacityError as error:
         raise TopicError(ErrorCode.POLICY_VIOLATION, str(error)) from None
     except KeeperError as error:

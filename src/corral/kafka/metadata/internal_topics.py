@@ -14,6 +14,18 @@ TRANSACTIONS: Final = "__transaction_state"
 SHARE_GROUPS: Final = "__share_group_state"
 INTERNAL_TOPICS: Final = frozenset({OFFSETS, TRANSACTIONS, SHARE_GROUPS})
 """Clients may read these topics, but not write to them."""
+MIN_ISR: Final = "min.insync.replicas"
+
+_REPLICATION_KEYS: Final = {
+    OFFSETS: ("offsets.topic.replication.factor",),
+    TRANSACTIONS: ("transaction.state.log.replication.factor",),
+    SHARE_GROUPS: ("share.coordinator.state.topic.replication.factor", "offsets.topic.replication.factor"),
+}
+MIN_ISR_KEYS: Final = {
+    OFFSETS: MIN_ISR,
+    TRANSACTIONS: "transaction.state.log.min.isr",
+    SHARE_GROUPS: "share.coordinator.state.topic.min.isr",
+}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -61,6 +73,17 @@ class InternalTopic(NamedTuple):
     partitions: int
     replicas: int
     config: Mapping[str, str]
+
+
+def fewest_replicas(name: str, settings: InternalTopicSettings, given: Container[str], default_min_isr: int) -> int:
+    """With how few replicas an internal topic may begin. The settings whose keys are ``given`` hold from the start."""
+    topic = internal_topic(name, settings)
+    assert topic is not None
+    if any(key in given for key in _REPLICATION_KEYS[name]):
+        return topic.replicas
+    if MIN_ISR not in topic.config:
+        return min(default_min_isr, topic.replicas)
+    return min(int(topic.config[MIN_ISR]), topic.replicas) if MIN_ISR_KEYS[name] in given else 1
 
 
 def internal_topic(name: str, settings: InternalTopicSettings) -> InternalTopic | None:

@@ -21,6 +21,7 @@ from corral.kafka.protocol.messages.data import (
     OffsetForLeaderTopic,
 )
 from corral.kafka.protocol.primitives import NO_UUID
+from corral.kafka.server.missed_deletions import MissedDeletions
 from corral.system.errors import StorageError
 
 if TYPE_CHECKING:
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
     from corral.kafka.protocol.partitions import PartitionKey
     from corral.kafka.replication.partition import Partition
     from corral.kafka.replication.replicas import Replicas
+    from corral.system.host import Machine
     from corral.system.repeated_warnings import RateLimitedLog
 
 log = logging.getLogger(__name__)
@@ -91,6 +93,13 @@ class LogOwnership:
         self._replicas.on_leadership.remove(self._role_changed)
         for task in self._tasks:
             task.cancel()
+
+    async def start(self, machine: Machine) -> None:
+        """Delete the logs of topics that were deleted without this broker, now and later. Raises KeeperError."""
+        deletions = MissedDeletions(self._logs, machine, self._replicas, self._zookeeper)
+        await deletions.catch_up()
+        self._old_logs = dict(self._logs)
+        self._spawn(deletions.follow())
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         task = self._loop.create_task(work)

@@ -12,6 +12,7 @@ from corral.client.session.addresses import parse_hosts
 from corral.kafka.client.errors import ClientError
 from corral.kafka.client.properties import ClientProperties
 from corral.kafka.log.dirs.directory import LOCK_FILE
+from corral.kafka.metadata.internal_topics import OFFSETS, fewest_replicas
 from corral.kafka.metadata.topic_configs import TopicConfigs
 from corral.kafka.metadata.znodes import Registration
 from corral.ops.broker_metadata import metadata_client
@@ -149,6 +150,7 @@ async def _check_registrations(config: BrokerConfig) -> list[Finding]:
     A broker writes the time of its clock when it registers, and the service that of its own.
     """
     from corral import client
+    from corral.kafka.metadata.roster import stopped_brokers
 
     found = []
     own_id = broker_id_of(config)
@@ -157,8 +159,10 @@ async def _check_registrations(config: BrokerConfig) -> list[Finding]:
         async with metadata_client(config, TIMEOUT_S) as zookeeper:
             names = await zookeeper.get_children("/brokers/ids")
             copies = config.internal_topics.offsets_topic_replication_factor
-            brokers = len({*names, str(own_id)})
-            if copies > brokers and await zookeeper.exists("/brokers/topics/__consumer_offsets") is None:
+            min_isr = TopicConfigs(config.broker_id, config.texts)[OFFSETS].min_insync_replicas
+            fewest = fewest_replicas(OFFSETS, config.internal_topics, config.texts, min_isr)
+            brokers = len({*names, str(own_id), *map(str, await stopped_brokers(zookeeper, ()))})
+            if fewest > brokers and await zookeeper.exists("/brokers/topics/__consumer_offsets") is None:
                 found.append(
                     warning(
                         f"offsets.topic.replication.factor={copies}, and the number of brokers is {brokers}",

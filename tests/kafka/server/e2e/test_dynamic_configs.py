@@ -188,12 +188,12 @@ def test_stored_settings_that_cannot_be_followed(tmp_path: Path, caplog: pytest.
     run(test())
 
 
-def test_a_lone_broker_with_kafkas_defaults_names_the_next_step(
+def test_a_lone_broker_that_is_to_have_three_replicas_names_the_next_step(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def test() -> None:
         async with broker_cluster(tmp_path, 0) as cluster:
-            broker = await cluster.start(1, cluster_id="5L6g3nShT-eMCtK--X86sw")
+            broker = await cluster.start(1, cluster_id="5L6g3nShT-eMCtK--X86sw", offsets_topic_replication_factor=3)
             assert broker.member.cluster_id == "5L6g3nShT-eMCtK--X86sw"
             async with await KafkaConnection.connect(broker.port) as client:
                 response = await client.ask(FindCoordinatorRequest(key="group"), 1)

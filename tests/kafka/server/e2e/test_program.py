@@ -93,7 +93,8 @@ def test_a_wrong_setting_ends_the_start_with_its_place(tmp_path: Path) -> None:
 
 
 def test_a_lone_broker_of_an_outside_service_names_the_settings_that_it_needs(tmp_path: Path) -> None:
-    with Server() as zookeeper, broker(tmp_path, "--port", "0", "--zookeeper", zookeeper.address) as process:
+    options = "--port", "0", "--override", "offsets.topic.replication.factor=3"
+    with Server() as zookeeper, broker(tmp_path, *options, "--zookeeper", zookeeper.address) as process:
         port_in(process, r"ready for Kafka clients on 127\.0\.0\.1:(\d+)")
         process.send_signal(signal.SIGTERM)
         _, errors = process.communicate(timeout=PATIENCE_S)

@@ -12,6 +12,7 @@ from corral.kafka.controller.isr_changes import complete_response, propose_isr_c
 from corral.kafka.controller.log_ends import find_log_ends
 from corral.kafka.controller.placement import ALL_CORDONED
 from corral.kafka.metadata.producer_ids import BLOCK_SIZE, take_block
+from corral.kafka.metadata.roster import stopped_brokers
 from corral.kafka.metadata.znodes import ZnodeDataError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.brokers import (
@@ -175,6 +176,12 @@ class ControllerHandlers:
 
     async def alter_reassignments(self, request: Request, message: AlterPartitionReassignmentsRequest) -> None:
         """Begin to move partitions to other brokers, or end that."""
+        try:
+            stopped = await stopped_brokers(self.zookeeper, self.metadata.brokers) if self.controller.is_active else {}
+        except KeeperError as error:
+            code = ErrorCode.REQUEST_TIMED_OUT
+            request.reply(AlterPartitionReassignmentsResponse(error_code=code, error_message=str(error)))
+            return
 
         def reassign(cluster: Cluster) -> list[ReassignableTopicResponse]:
             responses = []
@@ -196,7 +203,7 @@ class ControllerHandlers:
                         code = ErrorCode.INVALID_REPLICA_ASSIGNMENT
                         text = f"The reassignment adds broker {cordoned[0]}, but all its log directories are cordoned."
                     else:
-                        code, text = cluster.reassign(topic.name, each.partition_index, target)
+                        code, text = cluster.reassign(topic.name, each.partition_index, target, stopped)
                     response.partitions.append(
                         ReassignablePartitionResponse(
                             partition_index=each.partition_index, error_code=code, error_message=text

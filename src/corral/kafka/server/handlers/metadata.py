@@ -7,9 +7,11 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
+from corral.client import Client, KeeperError
 from corral.kafka.controller.topics import TopicError, check_name
 from corral.kafka.metadata.cache import MetadataCache, TopicMetadata
 from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS
+from corral.kafka.metadata.roster import stopped_brokers
 from corral.kafka.protocol.codec import Encoded
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.limits import AUTO_CREATED_TOPICS_MAX
@@ -72,6 +74,7 @@ class MetadataHandlers:
     limited_log: RateLimitedLog
     metadata: MetadataCache
     topics: Topics
+    zookeeper: Client
 
     async def describe_topics(self, request: Request, message: MetadataRequest) -> None:
         """Describe topics, and create those that are missing if the client allows it."""
@@ -281,7 +284,7 @@ class MetadataHandlers:
             await turn.spend(_PARTITION_US)
         return described
 
-    def describe_cluster(self, request: Request, message: DescribeClusterRequest) -> None:
+    async def describe_cluster(self, request: Request, message: DescribeClusterRequest) -> None:
         """Describe the brokers and the controller."""
         cache = self.metadata
         if message.endpoint_type != _BROKERS_ONLY:
@@ -294,15 +297,27 @@ class MetadataHandlers:
                 )
             request.reply(DescribeClusterResponse(error_code=code, error_message=text))
             return
+        brokers = [
+            DescribeClusterBroker(broker_id=broker_id, host=endpoint.host, port=endpoint.port, rack=rack)
+            for broker_id, endpoint, rack in _brokers(cache, request.listener)
+        ]
+        try:
+            stopped = await stopped_brokers(self.zookeeper, cache.brokers) if message.include_fenced_brokers else {}
+        except KeeperError as error:
+            request.reply(DescribeClusterResponse(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message=str(error)))
+            return
+        brokers += [
+            DescribeClusterBroker(broker_id=broker_id, host=each.host, port=each.port, rack=last.rack, is_fenced=True)
+            for broker_id, last in stopped.items()
+            for each in last.endpoints
+            if each.listener == request.listener
+        ]
         with_operations = message.include_cluster_authorized_operations
         request.reply(
             DescribeClusterResponse(
                 cluster_id=self.cluster_id,
                 controller_id=cache.controller_id if cache.is_alive(cache.controller_id) else -1,
-                brokers=[
-                    DescribeClusterBroker(broker_id=broker_id, host=endpoint.host, port=endpoint.port, rack=rack)
-                    for broker_id, endpoint, rack in _brokers(cache, request.listener)
-                ],
+                brokers=brokers,
                 cluster_authorized_operations=CLUSTER_OPERATIONS if with_operations else NOT_REQUESTED,
             )
         )

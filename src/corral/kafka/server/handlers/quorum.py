@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from corral.kafka.metadata.roster import read_roster, unregister
+from corral.kafka.metadata.tombstones import tombstones_path
 from corral.kafka.metadata.znodes import broker_path, known_broker_path
 from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.messages.quorum import (
@@ -55,7 +57,7 @@ class QuorumHandlers:
         request.reply(await change_voters(self.quorum, self.cluster_id, message))
 
     async def unregister_broker(self, request: Request, message: UnregisterBrokerRequest) -> None:
-        """A registration ends with the broker's session, so this only notes that a stopped one is gone."""
+        """Note that a stopped broker is gone for good."""
         code, text = await outcome_of(self._unregister_broker(message.broker_id))
         request.reply(UnregisterBrokerResponse(error_code=code, error_message=text))
 
@@ -67,12 +69,21 @@ class QuorumHandlers:
         if await self.zookeeper.exists(broker_path(broker_id)) is not None:
             problem = f"Broker {broker_id} is running, or its session has not expired yet. Stop it, and try again."
             raise RequestError(ErrorCode.INVALID_REQUEST, problem)
-        # With ZooKeeper, nothing remains of a stopped broker.
-        if self.quorum is not None:
-            known = await self.zookeeper.exists(known_broker_path(broker_id))
-            if known is None or known.data_length:
+        # With zookeeper.connect, any id may be that of a broker of Apache's, which has left no trace.
+        known = None if self.quorum is None else await self.zookeeper.exists(known_broker_path(broker_id))
+        if self.quorum is not None and (known is None or known.data_length):
+            roster = await read_roster(self.zookeeper, ())
+            # After a takeover, a broker that has never run Corral can have replicas.
+            if not (roster[broker_id] if broker_id in roster else await self._is_referenced(broker_id)):
                 raise unknown
+        await unregister(self.zookeeper, broker_id)
+        if known is not None:
             await self.zookeeper.set(known_broker_path(broker_id), b"unregistered")
+
+    async def _is_referenced(self, broker_id: int) -> bool:
+        states = (state for topic in self.metadata.topics.values() for state in topic.partitions.values())
+        has_replicas = any(broker_id in state.replicas for state in states)
+        return has_replicas or await self.zookeeper.exists(tombstones_path(broker_id)) is not None
 
     async def unregister_controller(self, request: Request, message: UnregisterControllerRequest) -> None:
         """Nothing is stored about a controller without a vote, so this only confirms that it has none."""

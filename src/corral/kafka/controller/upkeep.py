@@ -1,0 +1,117 @@
+"""Work that follows changes of the metadata, and that no election should wait for."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from corral.client import (
+    BadVersionError,
+    ClientClosedError,
+    ConnectionLoss,
+    KeeperError,
+    NodeExistsError,
+    SessionExpired,
+)
+from corral.kafka.controller.controller import NotControllerError
+from corral.kafka.controller.deletions import Deletions
+from corral.kafka.controller.short_topics import ShortTopics
+from corral.kafka.metadata.roster import enroll
+from corral.kafka.metadata.znodes import ZnodeDataError
+from corral.system.repeated_warnings import RateLimitedLog
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable
+
+    from corral.kafka.controller.controller import Controller
+    from corral.kafka.metadata.cache import MetadataCache
+    from corral.kafka.metadata.entity_configs import EntityConfigs
+    from corral.kafka.metadata.internal_topics import InternalTopicSettings
+    from corral.kafka.protocol.messages.brokers import UpdateMetadataBroker
+    from corral.system.clock import Clock
+
+log: Final = logging.getLogger(__name__)
+
+_REPEAT_S: Final = 0.5
+_PAUSE_S: Final = 0.05
+"""A round of the controller looks at all topics, so it does not follow every single update."""
+
+
+class Upkeep:
+    """Every broker keeps the roster, because the controller may be Apache's. The controller also tends the topics."""
+
+    def __init__(
+        self,
+        controller: Controller,
+        metadata: MetadataCache,
+        configs: EntityConfigs,
+        internal_topics: InternalTopicSettings,
+        clock: Clock,
+    ) -> None:
+        self._controller = controller
+        self._metadata = metadata
+        self._duties = Deletions(controller, clock), ShortTopics(controller, configs, internal_topics)
+        self._limited_log = RateLimitedLog(clock, log)
+        self._enrolled: dict[int, UpdateMetadataBroker] = {}
+        self._controller_epoch = 0
+        self._changed = asyncio.Event()
+        self._task: asyncio.Task[None] | None = None
+
+    async def start(self) -> None:
+        """Call this when the broker is registered."""
+        await self._attempt(enroll(self._controller.zookeeper, self._controller.registration.broker_id))
+        self._metadata.on_update(self._updated)
+        self._task = asyncio.get_running_loop().create_task(self._run(), name="upkeep")
+
+    def stop(self) -> None:
+        """End all work."""
+        self._metadata.off_update(self._updated)
+        if self._task is not None:
+            self._task.cancel()
+
+    def _updated(self) -> None:
+        # A broker can restart unnoticed while there is no controller.
+        brokers = self._metadata.brokers if self._metadata.controller_epoch == self._controller_epoch else {}
+        self._controller_epoch = self._metadata.controller_epoch
+        self._enrolled = {
+            broker: live
+            for broker, known in self._enrolled.items()
+            if (live := brokers.get(broker)) is not None and (live is known or live == known)
+        }
+        self._changed.set()
+
+    async def _run(self) -> None:
+        with suppress(ClientClosedError):
+            while True:
+                self._changed.clear()
+                is_unfinished = await self._attempt(self._enroll())
+                for duty in self._duties:
+                    if (cluster := self._controller.cluster) is not None:
+                        is_unfinished |= await self._attempt(duty.advance(cluster))
+                await asyncio.sleep(_PAUSE_S)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_REPEAT_S if is_unfinished else None):
+                        await self._changed.wait()
+
+    async def _enroll(self) -> None:
+        for broker, live in self._metadata.brokers.items():
+            if broker not in self._enrolled:
+                # Noted first, so that a restart during the copy takes it back.
+                self._enrolled[broker] = live
+                try:
+                    await enroll(self._controller.zookeeper, broker)
+                except BaseException:
+                    self._enrolled.pop(broker, None)
+                    raise
+
+    async def _attempt(self, work: Awaitable[bool | None]) -> bool:
+        """Returns whether the work has to be repeated. Raises ClientClosedError."""
+        try:
+            return bool(await work)
+        except (ConnectionLoss, SessionExpired, BadVersionError, NodeExistsError, NotControllerError) as error:
+            log.debug("the upkeep was interrupted: %s", error)
+        except (KeeperError, ZnodeDataError) as error:
+            self._limited_log.warn("upkeep", "cannot update the znodes of brokers or topics, trying again: %s", error)
+        return True

@@ -354,8 +354,10 @@ class Cluster:
             else:
                 yield key, partition
 
-    def reassign(self, topic: str, partition: int, target: tuple[int, ...] | None) -> tuple[ErrorCode, str | None]:
-        """Move a partition to other brokers; None ends a running reassignment and goes back."""
+    def reassign(
+        self, topic: str, partition: int, target: tuple[int, ...] | None, stopped: Iterable[int] = ()
+    ) -> tuple[ErrorCode, str | None]:
+        """Move a partition to running or ``stopped`` brokers; None ends a running reassignment and goes back."""
         known = self.find(topic, partition)
         if known is None:
             return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "The partition does not exist."
@@ -370,7 +372,7 @@ class Cluster:
             return ErrorCode.INVALID_REPLICA_ASSIGNMENT, "Duplicate replicas in partition reassignment."
         elif any(broker < 0 for broker in target):
             return ErrorCode.INVALID_REPLICA_ASSIGNMENT, "Invalid broker id in replica list."
-        elif not self.brokers.keys() >= set(target) - set(current.origin):
+        elif set(target).difference(self.brokers, stopped, current.replicas):
             return ErrorCode.INVALID_REPLICA_ASSIGNMENT, "Replica assignment has brokers that are not alive."
         origin = (*current.origin, *self._needed(topic, partition, {*target, *current.origin}))
         changed = PartitionAssignment(

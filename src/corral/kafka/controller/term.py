@@ -20,6 +20,7 @@ from corral.kafka.controller.reachability import Reachability
 from corral.kafka.controller.recovery_log import log_unproven
 from corral.kafka.controller.request_batch import LiveBroker
 from corral.kafka.controller.store import Store
+from corral.kafka.metadata.roster import stopped_brokers
 from corral.kafka.metadata.znodes import (
     BROKERS,
     FEATURES,
@@ -332,8 +333,9 @@ class Term:
 
     async def _read_reassignments(self) -> None:
         found = await self._take(REASSIGNMENTS, self._read_reassignments)
+        stopped = await stopped_brokers(self._zookeeper, self.cluster.brokers) if found else {}
         for (topic, partition), replicas in (decode_partition_replicas(found) if found else {}).items():
-            error, message = self.cluster.reassign(topic, partition, replicas)
+            error, message = self.cluster.reassign(topic, partition, replicas, stopped)
             if error:
                 log.warning("%s-%d is not reassigned: %s", topic, partition, message or error.name)
 

@@ -358,6 +358,7 @@ class Broker:
             member.topic_configs,
             self.zookeeper,
         )
+        await self._ownership.start(self._machine)
         if config.tiers.remote_log_storage_system_enable:
             # Imported here because most brokers start sooner without it.
             from corral.kafka.tiers.tiers import Tiers
@@ -518,7 +519,7 @@ class Broker:
             FindCoordinatorHandlers(self.coordinator_topics, metadata),
             GroupHandlers(clock, groups, share.store),
             LogDirHandlers(self.logs),
-            MetadataHandlers(authorizer, member.cluster_id, self.limited_log, metadata, topics),
+            MetadataHandlers(authorizer, member.cluster_id, self.limited_log, metadata, topics, self.zookeeper),
             OffsetHandlers(clock, groups, metadata),
             QuorumHandlers(clock, member.cluster_id, metadata, self.quorum, self.zookeeper),
             QuotaHandlers(entity_configs),

@@ -434,6 +434,15 @@ class LogManager:
             )
             self._trash.add([self._set_aside(key, deleted, DELETE)], deleted.config.file_delete_delay_ms)
 
+    def delete_closed(self, key: PartitionKey, path: Path) -> None:
+        """Delete the directory of a log that was set aside, or is not open. Raises OSError."""
+        if key in self._reloads and self._reloads[key].closed.directory == path:
+            self.delete(*key)
+            return
+        marked = path.with_name(marked_name(key, DELETE))
+        self._filesystem.rename(path, marked)
+        self._trash.add([marked])
+
     def keep_aside(self, topic: str, partition: int) -> Path:
         """Close a log of an earlier topic with the same name. Returns where its files stay. Raises StorageError."""
         key = topic, partition

@@ -20,6 +20,7 @@ PyMODINIT_FUNC PyInit__native(void) {
         add_binlog_batches,
         add_broker_objects,
         add_clients,
+        add_cold_reads,
         add_connection,
         add_disk,
         add_fetch,

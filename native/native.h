@@ -88,6 +88,7 @@ int add_append(PyObject *module);
 int add_binlog_batches(PyObject *module);
 int add_broker_objects(PyObject *module);
 int add_clients(PyObject *module);
+int add_cold_reads(PyObject *module);
 int add_connection(PyObject *module);
 int add_disk(PyObject *module);
 int add_fetch(PyObject *module);

@@ -38,8 +38,8 @@ TopicTrafficSlots in_traffic = {{"bytes_out"}, {"fetch_requests"}, {"replication
 FetchSessionSlots in_fetch_session = {{"due"},       {"epoch"},          {"is_follower"}, {"is_woken"},
                                       {"positions"}, {"replica_epoch"},  {"request"},     {"session_id"},
                                       {"used_ms"},   {"uses_topic_ids"}, {"woken"}};
-FetchSlots in_fetch = {{"_answer"},  {"_context"},  {"_first_results"}, {"_head"},    {"_reader"}, {"_request"},
-                       {"_session"}, {"_timeouts"}, {"_turn"},          {"_version"}, {"_wait_ms"}};
+FetchSlots in_fetch = {{"_answer"},  {"_context"}, {"_first_results"}, {"_gathered"}, {"_head"},    {"_reader"},
+                       {"_request"}, {"_session"}, {"_timeouts"},      {"_turn"},     {"_version"}, {"_wait_ms"}};
 ConnectionSlots in_kafka_connection = {
     {"_buffers"},      {"_is_flush_due"},     {"_is_handling"}, {"_is_muted"}, {"_loop"},
     {"_outgoing"},     {"_output"},           {"_own"},         {"_pending"},  {"_service"},
@@ -55,8 +55,8 @@ DelayedResponseSlots in_delayed = {{"_answer"}, {"_missing"}, {"_request"}, {"_r
 PartitionWaitSlots in_wait = {{"_index"}, {"_response"}};
 PositionSlots in_position = {{"has_moved"},   {"is_idle"}, {"known"}, {"partition"},
                              {"reads_store"}, {"session"}, {"wanted"}};
-FetchReaderSlots in_fetch_reader = {{"_connection"}, {"_context"}, {"_request"}, {"_version"}, {"is_complete"},
-                                    {"left"},        {"needed"},   {"results"},  {"size"}};
+FetchReaderSlots in_fetch_reader = {{"_cold_reads"}, {"_connection"}, {"_context"}, {"_request"}, {"_version"},
+                                    {"is_complete"}, {"left"},        {"needed"},   {"results"},  {"size"}};
 
 BrokerObjects broker;
 BrokerNames names;

@@ -117,7 +117,7 @@ typedef struct {
 extern FetchSessionSlots in_fetch_session;
 
 typedef struct {
-    Slot answer, context, first_results, head, reader, request, session, timeouts, turn, version, wait_ms;
+    Slot answer, context, first_results, gathered, head, reader, request, session, timeouts, turn, version, wait_ms;
 } FetchSlots;
 extern FetchSlots in_fetch;
 
@@ -168,7 +168,7 @@ typedef struct {
 extern PositionSlots in_position;
 
 typedef struct {
-    Slot connection, context, request, version, is_complete, left, needed, results, size;
+    Slot cold_reads, connection, context, request, version, is_complete, left, needed, results, size;
 } FetchReaderSlots;
 extern FetchReaderSlots in_fetch_reader;
 

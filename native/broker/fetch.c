@@ -28,18 +28,23 @@ static int begin(PyObject *fetch) {
                                      SLOT(fetch, in_fetch.version)));
 }
 
-/* Reads the positions in a dictionary, apart from those in `excluded`, which may be NULL. */
-static int read_keys(PyObject *fetch, PyObject *dict, PyObject *excluded) {
-    PyObject *positions = PyList_New(0), *position;
-    for (Py_ssize_t at = 0; positions && PyDict_Next(dict, &at, &position, NULL);)
-        if (!(excluded && PyDict_Contains(excluded, position)) && PyList_Append(positions, position) < 0)
-            Py_CLEAR(positions);
+/* See `read_positions`. Takes the reference to the list, which is NULL after an exception. */
+static int read_list(PyObject *fetch, PyObject *positions) {
     if (!positions) return -1;
     PyObject *reader = Py_NewRef(SLOT(fetch, in_fetch.reader));
     int status = read_positions(reader, positions);
     Py_DECREF(reader);
     Py_DECREF(positions);
     return status;
+}
+
+/* Reads the positions in a dictionary, apart from those in `excluded`, which may be NULL. */
+static int read_keys(PyObject *fetch, PyObject *dict, PyObject *excluded) {
+    PyObject *positions = PyList_New(0), *position;
+    for (Py_ssize_t at = 0; positions && PyDict_Next(dict, &at, &position, NULL);)
+        if (!(excluded && PyDict_Contains(excluded, position)) && PyList_Append(positions, position) < 0)
+            Py_CLEAR(positions);
+    return read_list(fetch, positions);
 }
 
 static bool has_enough(PyObject *fetch) {
@@ -66,24 +71,23 @@ static PyObject *select_partitions(PyObject *session, PyObject *results) {
     return partitions;
 }
 
-/* Counts the response in the metrics and against the client's quota. Returns the throttle time; -1 with an exception.
- */
-static int64_t account(PyObject *fetch) {
+static int count_traffic(PyObject *fetch) {
     PyObject *context = SLOT(fetch, in_fetch.context), *traffic = PyObject_GetAttr(context, names.traffic);
     bool is_follower = is_set(SLOT(fetch, in_fetch.session), in_fetch_session.is_follower);
     int status = traffic ? count_fetched(traffic, results_of(fetch), is_follower) : -1;
     Py_XDECREF(traffic);
-    if (status < 0 || int_field(SLOT(fetch, in_fetch.request), REQUEST_REPLICA_ID) >= 0) return status;
-    double size = (double)int_in(SLOT(fetch, in_fetch.reader), in_fetch_reader.size);
-    return charge_quota(context, connection_of(fetch), broker.fetched_bytes, size);
+    return status;
 }
 
-static int has_replication_quota(PyObject *fetch) {
-    if (!is_set(SLOT(fetch, in_fetch.session), in_fetch_session.is_follower)) return 0;
-    PyObject *quotas = PyObject_GetAttr(SLOT(fetch, in_fetch.context), names.replication_quotas);
+/* DECLINED if a quota may hold the response back, or Python has to count it. */
+static Outcome charge_quotas(PyObject *fetch) {
+    PyObject *context = SLOT(fetch, in_fetch.context), *reader = SLOT(fetch, in_fetch.reader);
+    if (int_field(SLOT(fetch, in_fetch.request), REQUEST_REPLICA_ID) < 0)
+        return admit_fetch(context, connection_of(fetch), (double)int_in(reader, in_fetch_reader.size));
+    PyObject *quotas = PyObject_GetAttr(context, names.replication_quotas);
     int is_limited = quotas ? is_true_at(quotas, names.leader, names.is_limited) : -1;
     Py_XDECREF(quotas);
-    return is_limited;
+    return is_limited < 0 ? RAISED : is_limited ? DECLINED : HANDLED;
 }
 
 static bool is_paced(PyObject *session) {
@@ -98,18 +102,17 @@ static void release(PyObject *fetch) {
 }
 
 static int send_results(PyObject *fetch) {
-    int is_limited = has_replication_quota(fetch);
-    if (is_limited) return is_limited < 0 ? -1 : call_python(fetch, "_send");
+    Outcome outcome = charge_quotas(fetch);
+    if (outcome != HANDLED) return outcome == RAISED ? -1 : call_python(fetch, "_send");
     PyObject *session = SLOT(fetch, in_fetch.session), *parts = NULL;
     if (is_paced(session) && call_python(fetch, "_plan_pause") < 0) return -1;
     PyDict_Clear(SLOT(session, in_fetch_session.woken));
     PyObject *partitions = select_partitions(session, results_of(fetch));
-    int64_t throttle_ms = partitions ? account(fetch) : -1;
-    if (throttle_ms >= 0)
-        parts = make_fetch_response(SLOT(fetch, in_fetch.head), partitions, (int)int_in(fetch, in_fetch.version),
-                                    throttle_ms, 0, (int32_t)int_in(session, in_fetch_session.session_id));
+    if (partitions && count_traffic(fetch) >= 0)
+        parts = make_fetch_response(SLOT(fetch, in_fetch.head), partitions, (int)int_in(fetch, in_fetch.version), 0, 0,
+                                    (int32_t)int_in(session, in_fetch_session.session_id));
     if (parts) release(fetch);
-    int status = parts ? send_response(SLOT(fetch, in_fetch.answer), parts, throttle_ms) : -1;
+    int status = parts ? send_response(SLOT(fetch, in_fetch.answer), parts, 0) : -1;
     Py_XDECREF(partitions);
     Py_XDECREF(parts);
     return status;
@@ -153,46 +156,69 @@ static int start(PyObject *fetch) {
         if (drop_result(pauses) < 0) return -1;
         if (!starts_now) return 0;
     }
-    if (begin(fetch) < 0 || read_keys(fetch, due, NULL) < 0) return -1;
-    /* What a follower has got may end a transaction, whose markers make more partitions due. */
-    if (PyList_GET_SIZE(results_of(fetch)) < PyDict_GET_SIZE(due) && call_python(fetch, "_read_newly_due") < 0)
-        return -1;
+    int status = begin(fetch) < 0 ? -1 : read_keys(fetch, due, NULL);
+    if (status < 0) return -1;
+    /* A partition is not in the page cache, or more partitions have become due. */
+    if (status || PyList_GET_SIZE(results_of(fetch)) < PyDict_GET_SIZE(due))
+        return drop_result(PyObject_CallMethod(fetch, "_continue_start", "O", status ? Py_True : Py_False));
     return send_or_wait(fetch);
 }
 
-/* Adds the results for the partitions that have not changed. */
-static int add_unchanged(PyObject *fetch, PyObject *woken) {
+static int read_woken(PyObject *fetch, PyObject *woken) {
     PyObject *first_results = SLOT(fetch, in_fetch.first_results);
+    if (begin(fetch) < 0) return -1;
+    if (first_results == Py_None) return read_keys(fetch, woken, NULL);
+    PyObject *positions = PyList_New(0);
+    for (Py_ssize_t i = 0; positions && i < PyList_GET_SIZE(first_results); i++) {
+        PyObject *position = FIELD(PyList_GET_ITEM(first_results, i), RESULT_POSITION);
+        if (PyDict_Contains(woken, position) && PyList_Append(positions, position) < 0) Py_CLEAR(positions);
+    }
+    return read_list(fetch, positions);
+}
+
+/* Returns what `read_positions` returns. */
+static int add_unchanged(PyObject *fetch, PyObject *woken) {
+    PyObject *first_results = SLOT(fetch, in_fetch.first_results), *changed = results_of(fetch);
     if (first_results == Py_None) {
         PyObject *due = SLOT(SLOT(fetch, in_fetch.session), in_fetch_session.due);
-        return PyDict_GET_SIZE(due) > PyList_GET_SIZE(results_of(fetch)) ? read_keys(fetch, due, woken) : 0;
+        if (int_field(SLOT(fetch, in_fetch.request), REQUEST_SESSION_EPOCH) <= 0 && PyDict_GET_SIZE(due) > 1)
+            return begin(fetch) < 0 ? -1 : read_keys(fetch, due, NULL);
+        return PyDict_GET_SIZE(due) > PyList_GET_SIZE(changed) ? read_keys(fetch, due, woken) : 0;
     }
-    for (Py_ssize_t i = 0; i < PyList_GET_SIZE(first_results); i++) {
-        PyObject *result = PyList_GET_ITEM(first_results, i);
-        if (!PyDict_Contains(woken, FIELD(result, RESULT_POSITION)) && PyList_Append(results_of(fetch), result) < 0)
-            return -1;
+    /* Both lists have the order of the request. */
+    for (Py_ssize_t i = 0, next = 0; i < PyList_GET_SIZE(first_results) && next < PyList_GET_SIZE(changed); i++) {
+        PyObject *result = PyList_GET_ITEM(changed, next);
+        if (FIELD(result, RESULT_POSITION) != FIELD(PyList_GET_ITEM(first_results, i), RESULT_POSITION)) continue;
+        PyList_SetItem(first_results, i, Py_NewRef(result));
+        next++;
     }
-    return 0;
+    return set_slot(SLOT(fetch, in_fetch.reader), in_fetch_reader.results, Py_NewRef(first_results));
+}
+
+static int wait_for_more(PyObject *fetch) {
+    if (int_in(SLOT(fetch, in_fetch.reader), in_fetch_reader.size)) return call_python(fetch, "_wait_for_more");
+    set_slot(fetch, in_fetch.first_results, Py_NewRef(Py_None));
+    return rewatch_results(results_of(fetch));
 }
 
 static int look_at(PyObject *fetch, PyObject *woken) {
-    PyObject *session = SLOT(fetch, in_fetch.session);
-    if (begin(fetch) < 0 || read_keys(fetch, woken, NULL) < 0) return -1;
-    if (!has_enough(fetch)) return rewatch_results(results_of(fetch));
-    if (PyDict_GET_SIZE(SLOT(session, in_fetch_session.due)) > TURN_PARTITIONS) return call_python(fetch, "_finish");
-    return stop(fetch) < 0 || add_unchanged(fetch, woken) < 0 ? -1 : send_results(fetch);
+    int status = read_woken(fetch, woken);
+    if (!status && !has_enough(fetch)) return wait_for_more(fetch);
+    if (!status) status = PyDict_GET_SIZE(SLOT(SLOT(fetch, in_fetch.session), in_fetch_session.due)) > TURN_PARTITIONS;
+    if (!status) status = stop(fetch) < 0 ? -1 : add_unchanged(fetch, woken);
+    return status < 0 ? -1 : status ? call_python(fetch, "_finish") : send_results(fetch);
 }
 
 static PyObject *look_again(PyObject *module, PyObject *fetch) {
     (void)module;
-    PyObject *session = SLOT(fetch, in_fetch.session);
+    PyObject *session = SLOT(fetch, in_fetch.session), *woken = SLOT(session, in_fetch_session.woken);
     set_flag(session, in_fetch_session.is_woken, false);
     if (SLOT(session, in_fetch_session.request) != fetch || SLOT(fetch, in_fetch.turn) != Py_None) Py_RETURN_NONE;
-    if (PyDict_GET_SIZE(SLOT(session, in_fetch_session.woken)) > TURN_PARTITIONS)
-        return PyObject_CallMethod(fetch, "_finish", NULL);
-    PyObject *woken = PyDict_Copy(SLOT(session, in_fetch_session.woken));
-    int status = woken ? look_at(fetch, woken) : -1;
-    Py_XDECREF(woken);
+    if (SLOT(fetch, in_fetch.gathered) != Py_None || PyDict_GET_SIZE(woken) > TURN_PARTITIONS)
+        return PyObject_CallMethod(fetch, "_gather", NULL);
+    Py_INCREF(woken);
+    int status = set_slot(session, in_fetch_session.woken, PyDict_New()) < 0 ? -1 : look_at(fetch, woken);
+    Py_DECREF(woken);
     return status < 0 ? NULL : Py_NewRef(Py_None);
 }
 
@@ -217,6 +243,7 @@ static PyObject *new_fetch(const Arrival *arrival, PyObject *response, PyObject 
     set_slot(fetch, in_fetch.request, Py_NewRef(arrival->request));
     set_slot(fetch, in_fetch.session, Py_NewRef(session));
     set_slot(fetch, in_fetch.first_results, Py_NewRef(Py_None));
+    set_slot(fetch, in_fetch.gathered, Py_NewRef(Py_None));
     set_slot(fetch, in_fetch.turn, Py_NewRef(Py_None));
     set_number(fetch, in_fetch.version, arrival->header.version);
     set_number(fetch, in_fetch.wait_ms, 0);

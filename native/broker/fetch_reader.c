@@ -6,6 +6,7 @@
 #include "broker/partition.h"
 #include "broker/prefetch.h"
 #include "broker/producer_state.h"
+#include "broker/quotas.h"
 #include "broker/segment.h"
 
 enum { READ_COMMITTED = 1, NO_EPOCH = -1, ZSTD_SINCE = 10, FOLLOWERS_SERVE_SINCE = 11 };
@@ -227,7 +228,9 @@ static int read_position(Reading *reading, PyObject *position) {
     if (is_new) set_slot(position, in_position.partition, Py_NewRef(Py_None));
     reading->keepable_descriptors = -1; /* Python may open a file, or remove a topic. */
     release_topic(&reading->topic);
-    return drop_result(PyObject_CallMethodOneArg(reading->reader, names.read_partition, position));
+    PyObject *was_read = PyObject_CallMethodOneArg(reading->reader, names.read_partition, position);
+    bool is_cold = was_read == Py_False;
+    return drop_result(was_read) < 0 ? -1 : is_cold;
 }
 
 PyObject *new_fetch_reader(PyObject *context, PyObject *connection, PyObject *request, PyObject *version) {
@@ -235,8 +238,10 @@ PyObject *new_fetch_reader(PyObject *context, PyObject *connection, PyObject *re
     if (!bytes_max) return NULL;
     int64_t left = Py_MIN(int_of(bytes_max), int_field(request, REQUEST_BYTES_MAX));
     Py_DECREF(bytes_max);
+    if (int_field(request, REQUEST_REPLICA_ID) < 0 && limit_fetch(context, connection, &left) < 0) return NULL;
     PyObject *reader = broker.fetch_reader->tp_alloc(broker.fetch_reader, 0);
     if (!reader) return NULL;
+    set_slot(reader, in_fetch_reader.cold_reads, Py_NewRef(Py_None));
     set_slot(reader, in_fetch_reader.context, Py_NewRef(context));
     set_slot(reader, in_fetch_reader.connection, Py_NewRef(connection));
     set_slot(reader, in_fetch_reader.request, Py_NewRef(request));
@@ -277,7 +282,7 @@ static PyObject *read_partitions(PyObject *module, PyObject *const *args, Py_ssi
     PyObject *positions = has_arguments("read_partitions", count, 2) ? PySequence_List(args[1]) : NULL;
     int status = positions ? read_positions(args[0], positions) : -1;
     Py_XDECREF(positions);
-    return status < 0 ? NULL : Py_NewRef(Py_None);
+    return status < 0 ? NULL : PyBool_FromLong(!status);
 }
 
 static PyMethodDef methods[] = {

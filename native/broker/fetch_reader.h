@@ -11,7 +11,8 @@
 /* `FetchReader(context, connection, request, version)` */
 PyObject *new_fetch_reader(PyObject *context, PyObject *connection, PyObject *request, PyObject *version);
 
-/* `FetchReader.read`, for a list that nothing else changes. Returns -1 with an exception. */
+/* `FetchReader.read`, for a list that nothing else changes. Returns 1 if it has stopped at a partition that is not
+ * in the page cache, and -1 with an exception. */
 int read_positions(PyObject *reader, PyObject *positions);
 
 #endif

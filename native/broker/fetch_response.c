@@ -36,7 +36,7 @@ static void end_part(Response *response) {
     output->size = 0;
 }
 
-/* Returns false if the disk fails. It fails again when the slice is sent, and then the connection is closed. */
+/* Returns false if the slice stays in its file. The connection's output then waits for the disk, or meets its error. */
 static bool copy_slice(Response *response, PyObject *slice, int64_t size) {
     PyObject *file = FIELD(slice, SLICE_FILE);
     if (file == Py_None || size > SMALL_SLICE_BYTES || response->copied_bytes > COPIED_BYTES_MAX) return false;
@@ -44,6 +44,7 @@ static bool copy_slice(Response *response, PyObject *slice, int64_t size) {
     if (!at) return false;
     response->copied_bytes += size;
     if (read_slice(slice, at)) return true;
+    response->copied_bytes = INT32_MAX; /* The next slices are probably not cached either. */
     response->writer.output.size -= size;
     return false;
 }

@@ -117,7 +117,9 @@ PyObject *last_stable_offset(PyObject *log) {
         start = FIELD(PyList_GET_ITEM(ended, i), ENDED_FIRST_OFFSET);
         if (int_of(start) < int_of(stable)) stable = start;
     }
-    return stable;
+    PyObject *high_watermark = SLOT(log, in_log.high_watermark), *log_start = SLOT(log, in_log.start_offset);
+    if (stable == high_watermark || int_of(stable) >= int_of(log_start)) return stable;
+    return int_of(log_start) < int_of(high_watermark) ? log_start : high_watermark;
 }
 
 bool is_first_batch(const RecordBatch *batch) {

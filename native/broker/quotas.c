@@ -4,6 +4,7 @@
 
 enum { QUOTA_LIMIT, QUOTA_RATE };  /* a value of `Throttling._rates` */
 enum { WINDOW_START, WINDOW_SUM }; /* an item of `Rate._sums` */
+enum { FETCH_STEP_MS = 100 };
 
 /* `Rate.add`, for a client that stays below its limit, while no window begins or ends. */
 static Outcome add_to_window(PyObject *rate, double amount, double limit, int64_t now_ms) {
@@ -63,6 +64,65 @@ int64_t charge_quota(PyObject *context, PyObject *connection, PyObject *key, dou
     int64_t throttle_ms = throttling ? charge_client(throttling, connection, key, amount) : -1;
     Py_XDECREF(throttling);
     return throttle_ms;
+}
+
+/* The key of a connection's consumer quota in `Throttling._rates`. */
+static PyObject *consumer_of(PyObject *connection) {
+    return PyTuple_Pack(3, broker.fetched_bytes, SLOT(connection, in_kafka_connection.principal),
+                        SLOT(connection, in_kafka_connection.client_id));
+}
+
+/* `Throttling.fetch_bytes_max`, for a known client, while no window ends. */
+static Outcome limit_to_unused(PyObject *throttling, PyObject *client, int64_t *bytes_max) {
+    PyObject *rates = PyObject_GetAttr(throttling, names.rates);
+    PyObject *quota = rates ? PyDict_GetItemWithError(rates, client) : NULL;
+    Py_XDECREF(rates);
+    if (!quota) return PyErr_Occurred() ? RAISED : DECLINED;
+    if (quota == Py_None) return HANDLED;
+    PyObject *rate = FIELD(quota, QUOTA_RATE);
+    if (!Py_IS_TYPE(rate, broker.rate) || PyObject_Size(SLOT(rate, in_rate.sums)) <= 0) return DECLINED;
+    int64_t window_ms = int_in(rate, in_rate.window_ms), windows = int_in(rate, in_rate.windows), now_ms;
+    double limit = PyFloat_AsDouble(FIELD(quota, QUOTA_LIMIT)), total = PyFloat_AsDouble(SLOT(rate, in_rate.total));
+    double burst_ms = (double)(windows - 1) * (double)window_ms, burst = limit * burst_ms / 1000;
+    if (burst - total >= (double)*bytes_max) return HANDLED;
+    if (read_monotonic_ms(throttling, &now_ms) < 0) return RAISED;
+    PyObject *oldest = PySequence_GetItem(SLOT(rate, in_rate.sums), 0);
+    if (!oldest) return RAISED;
+    int64_t age_ms = now_ms - int_field(oldest, WINDOW_START);
+    Py_DECREF(oldest);
+    if (age_ms / window_ms >= windows) return DECLINED;
+    double unused = Py_MIN(limit * Py_MAX((double)age_ms, burst_ms) / 1000 - total, burst);
+    double allowed = Py_MAX(unused, limit * FETCH_STEP_MS / 1000);
+    if (allowed < (double)*bytes_max) *bytes_max = (int64_t)allowed;
+    return HANDLED;
+}
+
+int limit_fetch(PyObject *context, PyObject *connection, int64_t *bytes_max) {
+    int has_quotas = is_true_at(context, names.throttling, names.is_active);
+    if (has_quotas <= 0) return has_quotas;
+    PyObject *throttling = PyObject_GetAttr(context, names.throttling);
+    PyObject *client = throttling ? consumer_of(connection) : NULL;
+    Outcome outcome = client ? limit_to_unused(throttling, client, bytes_max) : RAISED;
+    if (outcome == DECLINED) {
+        PyObject *allowed = PyObject_CallMethod(throttling, "fetch_bytes_max", "OOL", FIELD(client, 1),
+                                                FIELD(client, 2), (long long)*bytes_max);
+        if (allowed) *bytes_max = int_of(allowed);
+        if (drop_result(allowed) < 0) outcome = RAISED;
+    }
+    Py_XDECREF(client);
+    Py_XDECREF(throttling);
+    return outcome == RAISED ? -1 : 0;
+}
+
+Outcome admit_fetch(PyObject *context, PyObject *connection, double size) {
+    int has_quotas = is_true_at(context, names.throttling, names.is_active);
+    if (has_quotas <= 0) return has_quotas ? RAISED : HANDLED;
+    PyObject *throttling = PyObject_GetAttr(context, names.throttling);
+    PyObject *client = throttling ? consumer_of(connection) : NULL;
+    Outcome outcome = client ? charge_below_limit(throttling, client, size) : RAISED;
+    Py_XDECREF(client);
+    Py_XDECREF(throttling);
+    return outcome;
 }
 
 int charge_handling_time(PyObject *context, PyObject *connection, PyObject *begun_ns) {

@@ -8,6 +8,12 @@
  * milliseconds; -1 with an exception. */
 int64_t charge_quota(PyObject *context, PyObject *connection, PyObject *key, double amount);
 
+/* Lowers `*bytes_max` to `Throttling.fetch_bytes_max`. Returns -1 with an exception. */
+int limit_fetch(PyObject *context, PyObject *connection, int64_t *bytes_max);
+
+/* `Throttling.admit_fetch`, for a client that stays below its quota or has none. */
+Outcome admit_fetch(PyObject *context, PyObject *connection, double size);
+
 /* Charges the time since a reading of the timer (KIP-124), and mutes a client that is over its quota. Returns -1 with
  * an exception. */
 int charge_handling_time(PyObject *context, PyObject *connection, PyObject *begun_ns);

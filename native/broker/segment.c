@@ -1,5 +1,7 @@
 #include "broker/segment.h"
 
+#include "common/cold_reads.h"
+
 #include <string.h>
 #include <unistd.h>
 
@@ -120,7 +122,7 @@ bool read_slice(PyObject *slice, uint8_t *out) {
     int64_t position = int_field(slice, SLICE_POSITION), size = int_field(slice, SLICE_SIZE);
     const Tail *tail = tail_of(file);
     if (!tail || position < tail->start || position + size > tail->end)
-        return pread((int)int_in(file, in_file.descriptor), out, (size_t)size, position) == size;
+        return read_cached((int)int_in(file, in_file.descriptor), out, (size_t)size, position) == size;
     int64_t at = position % TAIL_BYTES, before_wrap = Py_MIN(size, TAIL_BYTES - at);
     memcpy(out, tail->ring + at, (size_t)before_wrap);
     memcpy(out + before_wrap, tail->ring, (size_t)(size - before_wrap));
@@ -186,7 +188,8 @@ Outcome read_tail(PyObject *log, PyObject *offset, int64_t max_bytes, int64_t up
     if (!end) return PyErr_Occurred() ? RAISED : DECLINED;
     int64_t size = int_of(end) - int_of(start);
     if (file == Py_None || size <= 0 || size > max_bytes) return DECLINED;
-    if (!(*slice = NAMED_TUPLE(broker.slice, Py_NewRef(file), Py_NewRef(start), INT(size)))) return RAISED;
+    if (!(*slice = NAMED_TUPLE(broker.slice, Py_NewRef(file), Py_NewRef(start), INT(size), Py_NewRef(Py_None))))
+        return RAISED;
     if (is_to_end && remember_position(segment, SLOT(segment, in_segment.next_offset), end) < 0) {
         Py_CLEAR(*slice);
         return RAISED;

@@ -24,7 +24,7 @@ Outcome write_segment(PyObject *segment, const uint8_t *data, Py_ssize_t size);
 /* Keeps a small write in memory: consumers and followers are about to read it. Returns -1 with an exception. */
 int keep_in_tail(PyObject *segment, const uint8_t *data, Py_ssize_t size);
 
-/* Copies a `Slice` to memory. Returns false if the disk fails. */
+/* Copies a `Slice` to memory. Returns false if it is not in the page cache, or the disk fails. */
 bool read_slice(PyObject *slice, uint8_t *out);
 
 /* `Segment.note`, for a batch that was planned and written. Returns -1 with an exception. */

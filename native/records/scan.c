@@ -1,7 +1,6 @@
 /* Looks for a batch in a segment, from a position that an index gives: see `Segment.find`. */
+#include "common/cold_reads.h"
 #include "records/record_batch.h"
-
-#include <unistd.h>
 
 enum { SCAN_BYTES = 4096 };
 
@@ -21,7 +20,7 @@ static PyObject *scan(PyObject *module, PyObject *const *args, Py_ssize_t count)
     while (position < size) {
         if (position + BATCH_HEADER_BYTES > start + held) {
             start = position;
-            held = pread(descriptor, data, sizeof data, position);
+            held = read_cached(descriptor, data, sizeof data, position);
             if (held < BATCH_HEADER_BYTES) Py_RETURN_FALSE;
         }
         const uint8_t *header = data + (position - start);
@@ -40,7 +39,7 @@ static PyObject *scan(PyObject *module, PyObject *const *args, Py_ssize_t count)
 static PyMethodDef methods[] = {
     {"scan", (PyCFunction)(void (*)(void))scan, METH_FASTCALL,
      "The first batch from a position on that has an offset, or ends behind a limit: its position, first offset and "
-     "size. None if there is none, False if there is something else in the file."},
+     "size. None if there is none, False if there is something else in the file, or it is not cached."},
     {NULL},
 };
 

@@ -9,15 +9,17 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from corral.kafka.log.results import Origin
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import data as messages
 from corral.kafka.protocol.messages.brokers import StopReplicaPartitionState
 from corral.kafka.quotas.throttling import PRODUCED_BYTES
 from corral.kafka.records.budget import TURN_NS, Budget
+from corral.kafka.server.fetch import handler, reader
 from corral.kafka.server.network.output import SocketOutput
 from tests.support.kafka.batch_requests import outcomes, request_of
 from tests.support.kafka.data_path import Client, Server, frame_of, in_python
-from tests.support.kafka.record_batches import batch
+from tests.support.kafka.record_batches import batch, from_producer, marker
 from tests.support.kafka.replica_cluster import TOPIC_ID, ReplicaCluster
 from tests.support.kafka.running_broker import values_of
 
@@ -65,6 +67,14 @@ def fetched(client: Client) -> messages.FetchResponse | None:
     """The response, if it comes without any time passing."""
     client.server.broker.loop.run()
     return next((messages.FetchResponse.decode(data, 12, 5) for data in client.responses()), None)
+
+
+def known_client(server: Server) -> Client:
+    """C leaves the first request of a connection to Python."""
+    client = Client(server)
+    client.write(fetch_frame())
+    assert fetched(client)
+    return client
 
 
 def batch_counts(client: Client) -> list[int] | None:
@@ -126,8 +136,8 @@ def test_a_request_without_a_session_gets_all_its_partitions(server: Server) -> 
     (response,) = client.responses()
     results = messages.FetchResponse.decode(response, 12, 5).responses[0].partitions
     assert [(each.partition_index, each.high_watermark, len(each.records)) for each in results] == [
-        (1, 1, len(BATCH)),
         (0, 2, 0),
+        (1, 1, len(BATCH)),
     ]
 
 
@@ -339,3 +349,102 @@ def test_the_session_epoch_of_a_follower_wraps_around(replicated: ReplicaCluster
     fetcher._session_epoch, session.epoch = 2**31 - 2, 2**31 - 1
     replicated.loop.run(1600)
     assert [request.session_epoch for request in leader.requests[-3:]] == [2**31 - 1, 1, 2]
+
+
+@pytest.mark.parametrize("session_epoch", [-1, 0])
+@pytest.mark.parametrize("min_batches", [1, 2])
+@pytest.mark.parametrize("is_woken_in_vain", [False, True])
+def test_a_response_has_the_order_of_its_request(
+    server: Server, session_epoch: int, min_batches: int, is_woken_in_vain: bool
+) -> None:
+    wanted = [messages.FetchPartition(partition=index, partition_max_bytes=1 << 20) for index in range(2)]
+    for index in range(2):
+        server.broker.lead(1, 0, [1], replicas=[1], topic="u", index=index, topic_id=NEW_TOPIC_ID)
+    request = messages.FetchRequest(max_wait_ms=500, min_bytes=min_batches * len(BATCH), session_epoch=session_epoch)
+    request.topics = [messages.FetchTopic(topic=name, partitions=wanted) for name in "tu"]
+    client = known_client(server)
+    client.write(frame_of(request, 12))
+    if is_woken_in_vain:
+        server.broker.partition("u", 1).beginning_changed()
+    for _ in range(min_batches):
+        assert fetched(client) is None
+        server.broker.partition("u", 0).append(bytearray(BATCH), 0)
+    append(server, 1)
+    assert [
+        (topic.topic, [(each.partition_index, len(values_of(each))) for each in topic.partitions])
+        for topic in fetched(client).responses
+    ] == [("t", [(0, 0), (1, 1)]), ("u", [(0, min_batches), (1, 0)])]
+
+
+@pytest.mark.parametrize("session_epoch", [-1, 0])
+@pytest.mark.parametrize("turn_partitions", [7, 500])
+def test_a_waiting_request_looks_only_at_what_has_changed(
+    server: Server, monkeypatch: pytest.MonkeyPatch, session_epoch: int, turn_partitions: int
+) -> None:
+    monkeypatch.setattr(handler, "_TURN_PARTITIONS", turn_partitions)
+    for index in range(20):
+        server.broker.lead(1, 0, [1], replicas=[1], index=index)
+        append(server, index)
+    client = known_client(server)
+    client.write(fetch_frame(*[0] * 20, min_bytes=60 * len(BATCH), session_epoch=session_epoch))
+    assert fetched(client) is None
+    looks, read = [], reader.read_for_consumer
+    monkeypatch.setattr(reader, "read_for_consumer", lambda *some, **more: looks.append(1) or read(*some, **more))
+    for index in range(39):
+        append(server, index % 20)
+        assert fetched(client) is None
+    assert len(looks) == 39
+    append(server, 19)
+    assert batch_counts(client) == [3] * 20
+
+
+@pytest.mark.parametrize("bytes_max", [1, 1500, 1 << 20])
+def test_only_the_aborted_transactions_of_the_returned_records_are_listed(server: Server, bytes_max: int) -> None:
+    partition, client, offset = server.broker.partition(), Client(server), 0
+    for producer in range(20):
+        partition.append(bytearray(from_producer(0, bytes(500), producer=producer, in_transaction=True)), 0)
+        partition.append(bytearray(marker(commit=False, producer=producer)), 0, Origin.COORDINATOR)
+    while offset < 40:
+        client.write(fetch_frame(offset, partition_max_bytes=bytes_max, isolation_level=1))
+        (result,) = fetched(client).responses[0].partitions
+        last = values_of(result)[-1][0]
+        assert [each.producer_id for each in result.aborted_transactions] == list(range(offset // 2, last // 2 + 1))
+        offset = last + 1
+
+
+def test_the_last_stable_offset_is_not_before_the_start_of_the_log(server: Server) -> None:
+    partition, client = server.broker.partition(), Client(server)
+    partition.append(bytearray(from_producer(0, b"open", in_transaction=True)), 0)
+    append(server, 0, 9)
+    partition.delete_before(5)
+    for _ in range(2):  # C takes only a client whose id is known
+        client.write(fetch_frame(partition.last_stable_offset, isolation_level=1, max_wait_ms=0))
+        (result,) = fetched(client).responses[0].partitions
+        assert (result.error_code, result.last_stable_offset, result.records) == (0, 5, b"")
+
+
+@pytest.mark.parametrize(("rate", "batches"), [(200, 3), (20, 1)])
+def test_new_connections_do_not_escape_a_consumer_quota(server: Server, rate: int, batches: int) -> None:
+    """Even a batch above the whole quota gets through."""
+    server.broker.throttling.configure("clients/c", {"consumer_byte_rate": str(rate)})
+    append(server, 0, SEGMENT_BATCHES)
+    for number in range(6):
+        client = Client(server)
+        client.write(fetch_frame(0))
+        response = fetched(client)
+        assert len(values_of(response.responses[0].partitions[0])) == (0 if number else batches)
+        assert not number or 0 < response.throttle_time_ms <= 10_000
+
+
+def test_a_throttled_session_gets_all_records_at_the_rate_of_its_quota(server: Server) -> None:
+    server.broker.throttling.configure("clients/c", {"consumer_byte_rate": str(2 * len(BATCH))})
+    append(server, 0, 200)
+    client, loop, offsets, session_id, waited_ms = Client(server), server.broker.loop, [], 0, 0
+    for epoch in range(150):
+        client.write(fetch_frame(len(offsets), session_id=session_id, session_epoch=epoch, max_wait_ms=0))
+        response = fetched(client)
+        offsets += [offset for topic in response.responses for offset, _ in values_of(topic.partitions[0])]
+        session_id, waited_ms = response.session_id, waited_ms + response.throttle_time_ms
+        loop.run(response.throttle_time_ms + 1)
+    assert offsets == list(range(200))
+    assert 85_000 <= waited_ms <= 105_000

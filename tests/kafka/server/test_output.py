@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
+import tracemalloc
+from collections import deque
 from collections.abc import Callable
 from pathlib import Path
 
@@ -15,6 +17,7 @@ from corral.kafka.log.files import OpenFile
 from corral.kafka.log.results import Slice
 from corral.kafka.server.network import output
 from corral.kafka.server.network.output import SocketOutput, TransportOutput, make_output
+from corral.system.disk import cold_reads
 from corral.system.disk.filesystem import REAL
 
 CONTENT = os.urandom(3 << 20)
@@ -63,7 +66,7 @@ def test_bytes_and_files_arrive_in_order(
     run: Callable[..., None], records: OpenFile, monkeypatch: pytest.MonkeyPatch, is_cached: bool
 ) -> None:
     """What is not in the page cache is read by a thread first."""
-    monkeypatch.setattr(output, "_is_in_page_cache", lambda part, size: is_cached)
+    monkeypatch.setattr(cold_reads, "is_cached", lambda *_: is_cached)
 
     async def test() -> None:
         sending = Sending()
@@ -84,17 +87,31 @@ def test_bytes_and_files_arrive_in_order(
 
 def test_an_answer_with_few_records_leaves_in_one_write(records: OpenFile) -> None:
     few, many = Slice(records, 5, 100), Slice(records, 0, 100_000)
-    assert output._join([b"head", few, b"tail"]) == [b"head" + CONTENT[5:105] + b"tail"]
-    assert output._join([b"head", few, many, b"tail"]) == [b"head" + CONTENT[5:105], many, b"tail"]
+    queue = deque([b"head", few, b"between", many, b"tail"])
+    output._join_next(queue, os.pread)
+    assert list(queue) == [b"head" + CONTENT[5:105] + b"between", many, b"tail"]
 
 
-def test_a_page_cache_without_the_file_is_noticed(records: OpenFile) -> None:
-    os.fsync(records.descriptor)
-    os.posix_fadvise(records.descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
-    # A file system that keeps everything in memory has nothing to drop.
-    output._is_in_page_cache(Slice(records, 0, len(CONTENT)), 1 << 20)
-    os.pread(records.descriptor, len(CONTENT), 0)
-    assert output._is_in_page_cache(Slice(records, 0, len(CONTENT)), 1 << 20)
+@pytest.mark.parametrize("has_socket", [True, False])
+def test_records_stay_in_their_files_while_the_client_does_not_read(records: OpenFile, has_socket: bool) -> None:
+    parts = [part for start in range(500) for part in (b"head", Slice(records, start, 30_000))]
+    expected = b"".join(b"head" + CONTENT[start : start + 30_000] for start in range(500))
+
+    async def test() -> None:
+        sending, loop, protocol = Sending(), asyncio.get_running_loop(), type("Protocol", (asyncio.Protocol,), {})()
+        transport, _ = await loop.create_connection(lambda: protocol, sock=sending.ours.dup())
+        sender = sending.output if has_socket else TransportOutput(transport, loop, lambda: None, pytest.fail)
+        protocol.pause_writing, protocol.resume_writing = sender.pause, sender.resume
+        tracemalloc.start()
+        sender.send(parts)
+        _, peak = tracemalloc.get_traced_memory()
+        tracemalloc.stop()
+        assert await sending.receive(len(expected)) == expected
+        transport.abort()
+        sending.close()
+        assert peak < 1 << 20
+
+    asyncio.run(test())
 
 
 def test_a_log_that_was_truncated_meanwhile_ends_the_connection(run: Callable[..., None], records: OpenFile) -> None:
@@ -149,7 +166,7 @@ def test_a_transport_sends_files_where_there_is_no_socket(records: OpenFile) -> 
 
 
 def test_a_transport_sends_what_a_thread_has_read(records: OpenFile, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(output, "_is_in_page_cache", lambda part, size: False)
+    monkeypatch.setattr(cold_reads, "read_cached", lambda *_: None)
 
     class Transport(asyncio.Transport):
         sent = b""

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import os
 from collections import OrderedDict
 from typing import TYPE_CHECKING, Final, Protocol
 
 import google_crc32c
 
+from corral.system.disk import cold_reads
 from corral.system.disk.open_files import descriptor_limit, is_reserved, reserve_size
 from corral.system.errors import DiskError, StorageError
 
@@ -68,6 +68,7 @@ class OpenFile:
         self.tail: bytearray | None = None
         """Where the C extension keeps its last 4 KiB of writes, so that Fetch responses need not read the file."""
         self._filesystem = filesystem
+        cold_reads.before_open(path)
         try:
             self.descriptor = filesystem.open(path)
         except OSError as error:
@@ -76,7 +77,7 @@ class OpenFile:
 
     def read(self, position: int, size: int) -> bytes:
         """Bytes of the file. Raises StorageError if it ends earlier."""
-        data = os.pread(self.descriptor, size, position)
+        data = cold_reads.pread(self.descriptor, size, position, self.path, self)
         if len(data) < size:
             raise StorageError(f"the file ends {size - len(data)} bytes too early", self.path, position)
         return data

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from corral.kafka.log.files import OFFSET_INDEX, TIME_INDEX, file_name
+from corral.system.disk import cold_reads
 from corral.system.disk.filesystem import FileSystem, write_fully
 from corral.system.errors import DiskError
 
@@ -168,25 +169,27 @@ class IndexFile:
         """Read the piece of the file, of ``count`` entries, with the last entry that is at most ``target``."""
         size = self.entry.size
         low, high = 0, count
-        descriptor = self._open_to_read()
+        descriptor, path = self._open_to_read()
         try:
             while high - low > _BLOCK_ENTRIES:
                 middle = (low + high) // 2
-                if self.entry.unpack(os.pread(descriptor, size, middle * size))[column] <= target:
+                if self.entry.unpack(cold_reads.pread(descriptor, size, middle * size, path))[column] <= target:
                     low = middle + 1
                 else:
                     high = middle
             # The entry before is at most the target, too.
-            self._block_start = max(low - 1, 0)
-            self._block = os.pread(descriptor, (high - self._block_start) * size, self._block_start * size)
+            start = max(low - 1, 0)
+            self._block = cold_reads.pread(descriptor, (high - start) * size, start * size, path)
+            self._block_start = start
         finally:
             os.close(descriptor)
         return self._block
 
-    def _open_to_read(self) -> int:
+    def _open_to_read(self) -> tuple[int, str]:
         # A Path would take longer than all the rest of a search.
         path = f"{self.directory}/{file_name(self.base_offset, self.ending)}{self.suffix}"
-        return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        cold_reads.before_open(path)
+        return os.open(path, os.O_RDONLY | os.O_CLOEXEC), path
 
     def _search(self, entries: bytes | bytearray, target: int, column: int) -> int:
         """The number of entries in a piece of the index whose number is at most ``target``."""
@@ -210,9 +213,10 @@ class IndexFile:
         if 0 <= position - self._block_start < len(self._block) // self.entry.size:
             first, second = self.entry.unpack_from(self._block, (position - self._block_start) * self.entry.size)
             return first, second
-        descriptor = self._open_to_read()
+        descriptor, path = self._open_to_read()
         try:
-            first, second = self.entry.unpack(os.pread(descriptor, self.entry.size, position * self.entry.size))
+            size = self.entry.size
+            first, second = self.entry.unpack(cold_reads.pread(descriptor, size, position * size, path))
         finally:
             os.close(descriptor)
         return first, second

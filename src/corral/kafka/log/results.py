@@ -37,6 +37,8 @@ class Slice(NamedTuple):
     file: OpenFile | None
     position: int
     size: int
+    end_offset: int | None = None
+    """The batches end before this offset. None if they reach as far as the reader has asked."""
 
     @property
     def descriptor(self) -> int:

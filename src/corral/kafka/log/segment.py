@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final, Literal, NamedTuple, TypeAlias
@@ -19,6 +18,7 @@ from corral.kafka.records.batch import (
     BatchHeader,
     make_header,
 )
+from corral.system.disk import cold_reads
 from corral.system.disk.filesystem import Data, FileSystem, write_fully
 from corral.system.errors import DiskError, StorageError
 from corral.system.native import NATIVE
@@ -39,7 +39,7 @@ def read_headers(file: OpenFile, position: int, size: int) -> Iterator[tuple[int
     while position < size:
         if position + HEADER_BYTES > start + len(data):
             start = position
-            data = os.pread(file.descriptor, _SCAN_BYTES, position)
+            data = cold_reads.pread(file.descriptor, _SCAN_BYTES, position, file.path, file)
             if len(data) < HEADER_BYTES:
                 raise StorageError("the file ends within a record batch", file.path, position)
         header = make_header(HEADER.unpack_from(data, position - start))
@@ -70,7 +70,7 @@ def find_batch(file: OpenFile, start: int, size: int, offset: int, limit: int) -
         found = _native_scan(file.descriptor, start, size, offset, limit)
         if found is not False:
             return found
-        # Reading the headers again shows what is wrong.
+        # Reading the headers again shows what is wrong, or not in the page cache.
     for position, header in read_headers(file, start, size):
         if header.last_offset >= offset or position + header.size > limit:
             return position, header.base_offset, header.size
@@ -433,19 +433,22 @@ class Segment:
                 del ends[next(iter(ends))]
             ends[offset] = position
 
-    def end_of_whole_batches(self, limit: int, start: int) -> int:
-        """The end of the last batch that ends at or before the position ``limit``. A batch begins at ``start``."""
+    def end_of_whole_batches(self, limit: int, start: int) -> tuple[int, int | None]:
+        """The end of the last batch that ends at or before the position ``limit``, and the offset of the next batch.
+
+        A batch begins at ``start``.
+        """
         if limit >= self.size:
-            return self.size
+            return self.size, None
         known = self.offset_index.count_until(limit, column=1)
         if known:
             start = max(start, self.offset_index.get(known - 1)[1])
         found = find_batch(self.file(), start, self.size, NO_OFFSET, limit)
         if found is None:
-            return self.size
+            return self.size, None
         position, first_offset, _ = found
         self.was_read(first_offset, position)
-        return position
+        return position, first_offset
 
     def read(self, position: int, size: int) -> bytes:
         """Bytes of the log file."""

@@ -167,14 +167,14 @@ class Segments:
                 end = above[0]
                 end_offset = above[1]
         if end - position > max_bytes:
-            end = segment.end_of_whole_batches(position + max_bytes, position)
-            if end <= position:
-                if not at_least_one:
-                    return NOTHING
-                end = position + size
+            if size > max_bytes and not at_least_one:
+                return NOTHING
+            end, end_offset = segment.end_of_whole_batches(position + max(max_bytes, size), position)
         else:
             segment.was_read(end_offset, end)
-        return Slice(segment.file(), position, end - position)
+        if end_offset is None and segment is not self.active:
+            end_offset = self._bases[self._index_of(segment.base_offset) + 1]
+        return Slice(segment.file(), position, end - position, end_offset)
 
     def bytes_between(self, offset: int, upper_offset: int) -> int | None:
         """See :meth:`PartitionLog.bytes_between`."""

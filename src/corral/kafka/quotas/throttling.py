@@ -2,7 +2,7 @@
 
 As in Kafka, a quota belongs to a user, a client id or both, and the narrowest one counts. The rate of a client is that
 of the last ten seconds or so. Its answer is sent at once; then the broker does not read from it for a time that brings
-the rate back to the quota.
+the rate back to the quota. A new connection would escape that, so a consumer gets only records that fit into its quota.
 """
 
 from __future__ import annotations
@@ -28,6 +28,9 @@ MUTATIONS: Final = "controller_mutation_rate"
 _CLIENTS_MIN: Final = 10_000
 """With fewer remembered clients, idle ones are not looked for."""
 
+_FETCH_STEP_MS: Final = 100
+"""A consumer at its quota gets the records of this much time at once, so that it does not poll for single batches."""
+
 _Group = tuple[str | None, str | None]
 
 
@@ -40,6 +43,7 @@ class Throttling:
         self.clock = clock
         self._windows = windows
         self._window_ms = window_s * 1000
+        self._burst_ms = (windows - 1) * self._window_ms
         self._quotas: dict[_Group, dict[str, float]] = {}
         """By user and client id. The empty text stands for the default, None for any."""
         self._rates: dict[tuple[str, str, str], tuple[float, Rate | TokenBucket] | None] = {}
@@ -65,18 +69,46 @@ class Throttling:
         """Count what a client has used. Returns for how many milliseconds it has to wait."""
         if _native is not None and _native.charge_below_limit(self, key, principal, client_id, amount):
             return 0
-        client = key, principal, client_id
-        if client not in self._rates:
-            if len(self._rates) >= self._clients_max:
-                self._forget_idle_clients()
-            self._rates[client] = self._find(key, principal.partition(":")[2], client_id)
-        found = self._rates[client]
+        found = self._quota_of(key, principal, client_id)
         if found is None:
             return 0
         limit, rate = found
         wait_ms = rate.add(amount, limit, self.clock.monotonic_ms())
         # One request can take a long time for reasons that are not the client's.
         return min(wait_ms, self._window_ms) if key == HANDLING_TIME else wait_ms
+
+    def fetch_bytes_max(self, principal: str, client_id: str, bytes_max: int) -> int:
+        """Lower the size of a consumer's response to what is left of its quota."""
+        limit, rate = self._quota_of(FETCHED_BYTES, principal, client_id) or (0, None)
+        if not isinstance(rate, Rate):
+            return bytes_max
+        unused = min(rate.unused(limit, self.clock.monotonic_ms()), limit * self._burst_ms / 1000)
+        return int(min(bytes_max, max(unused, limit * _FETCH_STEP_MS / 1000)))
+
+    def fetch_delay_ms(self, principal: str, client_id: str, size: int) -> int:
+        """When a consumer should ask again for records of this size; 0 if it may have them now.
+
+        A client that has used nothing gets any size. Otherwise a batch above its whole quota would stop it for ever.
+        """
+        limit, rate = self._quota_of(FETCHED_BYTES, principal, client_id) or (0, None)
+        now_ms = self.clock.monotonic_ms()
+        if not isinstance(rate, Rate) or not rate.used(now_ms) or size <= rate.unused(limit, now_ms):
+            return 0
+        return max(min(rate.retry_ms(size, limit, now_ms), self._burst_ms), _FETCH_STEP_MS)
+
+    def admit_fetch(self, principal: str, client_id: str, size: int) -> tuple[bool, int]:
+        """Count the records of a response if the consumer may have them. Returns whether, and the throttle time."""
+        if delay_ms := self.fetch_delay_ms(principal, client_id, size):
+            return False, delay_ms
+        return True, self.charge(FETCHED_BYTES, principal, client_id, size)
+
+    def _quota_of(self, key: str, principal: str, client_id: str) -> tuple[float, Rate | TokenBucket] | None:
+        client = key, principal, client_id
+        if client not in self._rates:
+            if len(self._rates) >= self._clients_max:
+                self._forget_idle_clients()
+            self._rates[client] = self._find(key, principal.partition(":")[2], client_id)
+        return self._rates[client]
 
     def _forget_idle_clients(self) -> None:
         """Many applications make up a new client id at each start."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
 
 
@@ -33,12 +34,26 @@ class Rate:
 
     def wait_ms(self, limit: float, now_ms: int) -> int:
         """For how many milliseconds nothing may be used, so that the rate is ``limit``."""
+        unused = self.unused(limit, now_ms)
+        return round(-unused / limit * 1000) if self._sums and unused < 0 else 0
+
+    def used(self, now_ms: int) -> float:
+        """The sum of the windows that still count."""
         sums = self._sums
         while sums and now_ms - sums[0][0] >= self._windows * self._window_ms:
             self._total -= sums.popleft()[1]
-        if not sums:
-            return 0
-        # Who has just begun may use in a moment what is allowed in all windows but one.
-        elapsed_ms = max(now_ms - sums[0][0], (self._windows - 1) * self._window_ms)
-        allowed = limit * elapsed_ms / 1000
-        return round((self._total - allowed) / limit * 1000) if self._total > allowed else 0
+        return self._total
+
+    def unused(self, limit: float, now_ms: int) -> float:
+        """What may be used now without exceeding the rate ``limit``; negative if it is exceeded."""
+        used = self.used(now_ms)
+        # A client that has just begun may use in a moment what is allowed in all windows but one.
+        return limit * max(self._age_ms(now_ms), (self._windows - 1) * self._window_ms) / 1000 - used
+
+    def retry_ms(self, amount: float, limit: float, now_ms: int) -> int:
+        """The time until an amount that does not fit now is allowed, or until the oldest window ends."""
+        needed_ms = (self.used(now_ms) + amount) / limit * 1000
+        return math.ceil(min(needed_ms, self._windows * self._window_ms)) - self._age_ms(now_ms)
+
+    def _age_ms(self, now_ms: int) -> int:
+        return now_ms - self._sums[0][0] if self._sums else 0

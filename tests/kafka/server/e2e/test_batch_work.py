@@ -193,10 +193,10 @@ def test_a_large_fetch_misses_no_record_that_arrives_between_its_turns(
     real = FetchReader.read
     written = []
 
-    def read(reader: FetchReader, positions: Any) -> None:
+    def read(reader: FetchReader, positions: Any) -> bool:
         if not written and any(position.wanted.partition == 4 for position in positions):
             written.append(reader._context.replicas.find("t", 0).append(SMALL, 0))
-        real(reader, positions)
+        return real(reader, positions)
 
     monkeypatch.setattr(FetchReader, "read", read)
 

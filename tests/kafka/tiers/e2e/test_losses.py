@@ -136,6 +136,9 @@ def test_a_restored_topic_knows_neither_old_producers_nor_open_transactions(tmp_
             assert [value for _, value in values_of(fetched)] == [b"idempotent", b"committed", b"aborted"]
             assert [(each.producer_id, each.first_offset) for each in fetched.aborted_transactions] == [(2, 2)]
             assert fetched.last_stable_offset == 6
+            for offset, count in enumerate([0, 0, 1]):
+                fetched = await client.fetch("t", offset, isolation_level=1, partition_max_bytes=1)
+                assert (len(values_of(fetched)), len(fetched.aborted_transactions)) == (1, count)
 
     run(test())
 

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from corral.system.disk import cold_reads
 from corral.system.disk.filesystem import FileSystem, remove_if_present, write_fully
 from corral.system.errors import DiskError, StorageError
 
@@ -42,11 +43,12 @@ def read(path: Path) -> list[AbortedTransaction]:
 
 def read_from(path: Path, offset: int) -> Iterator[AbortedTransaction]:
     """The entries whose markers are at an offset or later. Each Fetch asks, so it reads only what it needs."""
+    cold_reads.before_open(path)
     try:
         with path.open("rb", buffering=0) as file:
 
             def entries(first: int, count: int) -> list[AbortedTransaction]:
-                return _decode(os.pread(file.fileno(), count * _ENTRY.size, first * _ENTRY.size), path)
+                return _decode(cold_reads.pread(file.fileno(), count * _ENTRY.size, first * _ENTRY.size, path), path)
 
             # An incomplete entry counts, so that it is noticed.
             indexes = range(-(-os.fstat(file.fileno()).st_size // _ENTRY.size))

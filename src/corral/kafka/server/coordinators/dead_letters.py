@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
@@ -24,6 +25,7 @@ from corral.kafka.protocol.messages.data import PartitionProduceData, ProduceReq
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreatableTopicConfig
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.system.backoff import Backoff
+from corral.system.disk.cold_reads import ColdReads
 from corral.system.errors import StorageError
 
 if TYPE_CHECKING:
@@ -134,7 +136,8 @@ class DeadLetters:
     async def _build(self, reader: ShareReader, letters: list[DeadLetter], bytes_max: int) -> DeadLetterBatch:
         source = b""
         if self.settings.text(reader.key.group_id, COPY_DEAD_LETTERS) == "true":
-            source, letters = _read_source(reader, letters)
+            read = partial(_read_source, reader, letters)
+            source, letters = await ColdReads().run(reader.partition.log.filesystem, read)
         now_ms, built = self.machine.clock.wall_ms(), []
 
         def build() -> None:

@@ -85,7 +85,8 @@ def read_for_consumer(
             at_least_one = is_first and version >= _AT_LEAST_ONE_SINCE
             records = partition.read(offset, min(left, bytes_max), upper, at_least_one=at_least_one)
         if is_committed and records.size:
-            aborted = partition.aborted_transactions(offset, upper - 1)
+            end_offset = upper if records.end_offset is None else min(records.end_offset, upper)
+            aborted = partition.aborted_transactions(offset, end_offset - 1)
     except OffsetOutOfRangeError:
         code = ErrorCode.OFFSET_OUT_OF_RANGE
     except StorageError:

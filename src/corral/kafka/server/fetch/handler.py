@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.quotas.throttling import FETCHED_BYTES
 from corral.kafka.server.fetch import codec as fetch_codec
 from corral.kafka.server.fetch.consumers import refuse
 from corral.kafka.server.fetch.followers import charge_quota
@@ -75,6 +75,8 @@ class Fetch:
         "_answer",
         "_context",
         "_first_results",
+        "_gathered",
+        "_gathered_bytes",
         "_head",
         "_reader",
         "_request",
@@ -102,16 +104,23 @@ class Fetch:
         self._session = session
         self._timeouts = context.timeouts
         self._wait_ms = 0
-        self._turn: asyncio.TimerHandle | None = None
-        """Set while the request pauses, or is between two turns of :meth:`_read_in_turns`."""
+        self._turn: asyncio.TimerHandle | asyncio.Future[None] | None = None
+        """Set while the request pauses, waits for the disk, or is between two turns of :meth:`_read_in_turns`."""
         self._first_results: list[tuple[Position, FetchedPartition]] | None = None
         """What a consumer without a session found before it waited. That holds for partitions that have not changed."""
+        self._gathered: dict[Position, int] | None = None
+        """The bytes that each partition has, once there are some but fewer than ``min_bytes``."""
+        self._gathered_bytes = 0
         session.is_woken = False
 
     def start(self) -> None:
         """Answer at once, or wait for records."""
         if not (self._is_paced() and self._pause()):
             self._read_due(self._send_or_wait)
+
+    def _continue_start(self, is_cold: bool) -> None:
+        """The C extension has read only the first of the partitions that are due."""
+        self._read_rest(self._send_or_wait, is_cold=is_cold)
 
     def _is_paced(self) -> bool:
         session = self._session
@@ -164,24 +173,61 @@ class Fetch:
         if self._session.request is not self or self._turn is not None:
             return
         session = self._session
-        if len(session.woken) > _TURN_PARTITIONS:
-            self._finish()
+        if self._gathered is not None or len(session.woken) > _TURN_PARTITIONS:
+            self._gather()
             return
-        woken = session.woken.copy()
-        self._begin().read(woken)
-        if self._has_enough():
-            if len(session.due) > _TURN_PARTITIONS:
+        woken, session.woken = session.woken, {}
+        is_cached = self._read_woken(woken)
+        if is_cached and not self._has_enough():
+            self._wait_for_more()
+            return
+        self._stop()
+        if is_cached and len(session.due) <= _TURN_PARTITIONS and self._add_unchanged(woken):
+            self._send()
+        else:
+            self._finish()
+
+    def _read_woken(self, woken: dict[Position, None]) -> bool:
+        if self._first_results is None:
+            return self._begin().read(woken)
+        return self._begin().read([position for position, _ in self._first_results if position in woken])
+
+    def _add_unchanged(self, woken: dict[Position, None]) -> bool:
+        """Complete the results. A request that names all its partitions gets them in its own order, as from Kafka."""
+        reader, due = self._reader, self._session.due
+        if self._first_results is not None:
+            reader.results = list(dict(self._first_results + reader.results).items())
+            return True
+        if self._request.session_epoch <= 0 and len(due) > 1:
+            return self._begin().read(due)
+        return len(due) <= len(reader.results) or reader.read([each for each in due if each not in woken])
+
+    def _wait_for_more(self) -> None:
+        """What has changed is not enough for a response."""
+        self._first_results = None
+        if self._reader.size:
+            self._session.woken.update((position, None) for position, _ in self._reader.results)
+            self._gather()
+            return
+        for position, _ in self._reader.results:
+            position.watch()
+
+    def _gather(self) -> None:
+        """Count the bytes of the partitions that have changed. Records are read when the sum reaches ``min_bytes``."""
+        if self._gathered is None:
+            self._gathered, self._gathered_bytes, self._first_results = {}, 0, None
+        reader, woken = self._begin(), self._session.woken
+        for position in tuple(islice(woken, _TURN_PARTITIONS)):
+            del woken[position]
+            size = reader.count(position)
+            self._gathered_bytes += size - self._gathered.get(position, 0)
+            self._gathered[position] = size
+            if reader.is_complete or self._gathered_bytes >= self._request.bytes_min:
                 self._finish()
                 return
-            self._stop()
-            if self._first_results is not None:
-                self._reader.results += [result for result in self._first_results if result[0] not in woken]
-            elif len(session.due) > len(self._reader.results):
-                self._reader.read([each for each in session.due if each not in woken])
-            self._send()
-            return
-        for position in woken:
             position.watch()
+        if woken:
+            self.wake()
 
     def time_out(self) -> None:
         """See :class:`~corral.kafka.server.timeouts.Waiting`."""
@@ -231,21 +277,12 @@ class Fetch:
     def _send(self) -> None:
         session = self._session
         session.woken.clear()
+        throttle_ms = self._charge_quotas()
         if session.session_id:
             results = session.select(self._reader.results)
         else:
             results = [result for _, result in self._reader.results]
         self._context.traffic.fetched(self._reader.results, is_follower=session.is_follower)
-        throttle_ms = 0
-        quota = self._context.replication_quotas.leader
-        if quota.is_limited and session.is_follower:
-            charge_quota(quota, self._reader.results)
-        throttling = self._context.throttling
-        if throttling.is_active and self._request.replica_id < 0:
-            connection = self._answer.connection
-            throttle_ms = throttling.charge(
-                FETCHED_BYTES, connection.principal, connection.client_id, self._reader.size
-            )
         response = fetch_codec.build_response(
             self._head, results, self._version, throttle_ms=throttle_ms, session_id=session.session_id
         )
@@ -258,6 +295,22 @@ class Fetch:
         else:
             self._answer.send(response, throttle_ms)
 
+    def _charge_quotas(self) -> int:
+        """Count the records, or withhold them from a consumer that is over its quota. Returns the throttle time."""
+        context, reader, connection = self._context, self._reader, self._answer.connection
+        if self._request.replica_id >= 0:
+            if context.replication_quotas.leader.is_limited:
+                charge_quota(context.replication_quotas.leader, reader.results)
+            return 0
+        if not context.throttling.is_active:
+            return 0
+        is_admitted, throttle_ms = context.throttling.admit_fetch(
+            connection.principal, connection.client_id, reader.size
+        )
+        if not is_admitted:
+            reader.withhold_records()
+        return throttle_ms
+
     def _begin(self) -> FetchReader:
         self._reader = FetchReader(self._context, self._answer.connection, self._request, self._version)
         return self._reader
@@ -269,31 +322,51 @@ class Fetch:
     def _read_due(self, then: Callable[[], None]) -> None:
         """Read everything that is due."""
         self._begin()
-        session = self._session
-        due = session.due
-        if len(due) > _TURN_PARTITIONS:
-            session.woken.clear()
-            session.request = self
-            self._answer.on_lost = self._lose
+        if len(self._session.due) > _TURN_PARTITIONS:
             # Decoding the request has used this turn.
-            self._turn = self._context.loop.call_later(0, self._read_in_turns, list(due), then)
-            return
-        self._read_newly_due()
-        then()
+            self._begin_turns(then, is_cold=False)
+        else:
+            self._read_rest(then, is_cold=False)
 
-    def _read_newly_due(self) -> None:
+    def _read_rest(self, then: Callable[[], None], *, is_cold: bool) -> None:
         """What a follower has got may end a transaction, whose markers make more partitions due."""
         reader, due = self._reader, self._session.due
-        while len(reader.results) < len(due):
-            reader.read(tuple(due)[len(reader.results) :])
+        while not is_cold and len(reader.results) < len(due):
+            is_cold = not reader.read(tuple(due)[len(reader.results) :])
+        if is_cold:
+            self._begin_turns(then, is_cold=True)
+        else:
+            then()
+
+    def _begin_turns(self, then: Callable[[], None], *, is_cold: bool) -> None:
+        session = self._session
+        session.woken.clear()
+        session.request = self
+        self._answer.on_lost = self._lose
+        self._plan_turn(list(session.due), then, is_cold=is_cold)
+        session.watch(self._reader.results)
+
+    def _plan_turn(self, positions: list[Position], then: Callable[[], None], *, is_cold: bool) -> None:
+        """As in Kafka, the time that the disk takes does not count towards ``max_wait_ms``."""
+        if not is_cold:
+            self._turn = self._context.loop.call_later(0, self._read_in_turns, positions, then)
+            return
+
+        def loaded(loading: asyncio.Future[None]) -> None:
+            if self._turn is loading:
+                self._read_in_turns(positions, then)
+
+        self._turn = self._reader.cold_reads.load()
+        self._turn.add_done_callback(loaded)
 
     def _read_in_turns(self, positions: list[Position], then: Callable[[], None]) -> None:
         """Read the next positions. They are watched at once, because they may change before the response."""
         done = len(self._reader.results)
         if done < len(positions):
-            self._turn = self._context.loop.call_later(0, self._read_in_turns, positions, then)
-            self._reader.read(positions[done : done + _TURN_PARTITIONS])
-            self._session.watch(self._reader.results[done:])
+            is_cached = self._reader.read(positions[done : done + _TURN_PARTITIONS])
+            if self._session.request is self:
+                self._plan_turn(positions, then, is_cold=not is_cached)
+                self._session.watch(self._reader.results[done:])
             return
         for position in self._session.woken:
             position.is_idle = False

@@ -118,7 +118,7 @@ class FetchSession:
         self.due: dict[Position, None] = {}
         """What the next answer has to look at, in this order."""
         self.woken: dict[Position, None] = {}
-        """What has changed while a request waits."""
+        """What has changed since the waiting request last looked."""
         self.request: WaitingRequest | None = None
         self.is_woken = False
         """Whether the request is about to look at what has changed."""
@@ -139,7 +139,7 @@ class FetchSession:
         for position, result in results:
             position.watch()
             if result.records.size or (self.is_follower and position.is_behind):
-                # Records that are there already count towards ``min_bytes`` at each later look. And what a follower has
+                # Records that are there already count towards ``min_bytes`` at the next look. And what a follower has
                 # got may let a coordinator write to partitions that were read before.
                 self.wake(position)
             elif position.is_idle and position.known == (result.high_watermark, result.log_start_offset):

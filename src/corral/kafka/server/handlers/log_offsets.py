@@ -8,6 +8,7 @@ import logging
 from collections import Counter
 from collections.abc import Awaitable
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.controller.log_ends import DEBUGGER
@@ -24,12 +25,15 @@ from corral.kafka.protocol.messages.data import (
     OffsetForLeaderEpochResponse,
     OffsetForLeaderTopicResult,
 )
+from corral.kafka.records.budget import Budget
 from corral.kafka.server.missing_replicas import missing_replica_error
 from corral.kafka.tiers.stores import StoreError
+from corral.system.disk.cold_reads import ColdReads, NotCachedError
 from corral.system.errors import StorageError
 from corral.system.turns import Steps, Turn, gather_in_turns, in_turns
 
 if TYPE_CHECKING:
+    from corral.kafka.log.time_search import TimeSearch
     from corral.kafka.metadata.cache import MetadataCache
     from corral.kafka.protocol.partitions import PartitionKey
     from corral.kafka.replication.partition import Partition
@@ -278,14 +282,18 @@ class _Search:
                 partition_log.check_timestamps(is_checked.set)
                 async with asyncio.timeout_at(deadline):
                     await is_checked.wait()
-            timestamp, offset = self.wanted.timestamp, 0
-            if timestamp == Time.LARGEST and not self.replica_error():
-                timestamp = partition_log.largest_timestamp
-            while found is None and timestamp >= 0 and not self.replica_error():
-                search = partition_log.next_time_search(timestamp, offset, upper_offset)
+            reads, filesystem, offset = ColdReads(), partition_log.filesystem, 0
+            timestamp = await reads.run(filesystem, self._timestamp)
+            while found is None and timestamp >= 0:
+                search = await reads.run(filesystem, partial(self._next_search, timestamp, offset, upper_offset))
                 if search is None:
                     break
-                found, offset = await work.run(search.run), search.next_offset
+                try:
+                    found = await work.run(partial(reads.attempt, filesystem, search.run))
+                except NotCachedError:
+                    # Producers wait for the threads of ``work``, so those must not wait for the disk either.
+                    found = await asyncio.to_thread(search.run, Budget())
+                offset = search.next_offset
         except TimeoutError:
             return self._not_available()
         except (StorageError, OSError, MemoryError) as error:
@@ -293,6 +301,13 @@ class _Search:
             return self._error(self.replica_error() or ErrorCode.KAFKA_STORAGE_ERROR)
         code = self.replica_error()
         return self._error(code) if code else self._result(found or _NOT_FOUND)
+
+    def _timestamp(self) -> int:
+        is_largest = self.wanted.timestamp == Time.LARGEST and not self.replica_error()
+        return self.partition.log.largest_timestamp if is_largest else self.wanted.timestamp
+
+    def _next_search(self, timestamp: int, offset: int, upper_offset: int) -> TimeSearch | None:
+        return None if self.replica_error() else self.partition.log.next_time_search(timestamp, offset, upper_offset)
 
     def _result(self, found: TimestampAndOffset) -> ListOffsetsPartitionResponse:
         partition, wanted = self.partition, self.wanted

@@ -2,20 +2,20 @@
 
 Usually the kernel copies the slices from its page cache to the socket. The event loop's transport then only reads: it
 could not send a file without copying. What is not in the page cache is first read by a thread, because other clients
-must not wait for the disk.
+must not wait for the disk. Slices are copied only when they are next, so a slow client holds little memory.
 
 Where a connection is more than a socket, its transport has to send everything.
 """
 
 from __future__ import annotations
 
-import functools
 import os
 import socket
 from collections import deque
 from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 
 from corral.kafka.log.partition_log import Slice
+from corral.system.disk import cold_reads
 from corral.system.disk.open_files import is_reserved
 
 if TYPE_CHECKING:
@@ -25,20 +25,20 @@ if TYPE_CHECKING:
 _POLL_S: Final = 0.005
 
 Part: TypeAlias = bytes | bytearray | memoryview | Slice
+_Read: TypeAlias = "Callable[[int, int, int], bytes | bytearray | None]"
 
 _CHUNK_BYTES: Final = 1 << 20
 """At most this much of a file is read from the disk and sent at once."""
 _COPIED_BYTES: Final = 128 << 10
-"""At most this much of a file is copied to a transport at once, so that it stays in the processor's cache."""
-_SURELY_CACHED_BYTES: Final = 32 << 10
-"""Smaller slices are mostly new records. To ask whether they are in the page cache would cost more than it saves."""
+"""At most this much of a file is copied at once, so that it stays in the processor's cache."""
 _SMALL_BYTES: Final = 32 << 10
 """Smaller parts are copied into one. From about this size on, a copy takes longer than separate system calls."""
+_LOADED_SLICES_MAX: Final = 16
+"""Each slice may cost a seek, and other connections need the threads, too."""
 _TURN_BYTES: Final = 4 << 20
 """A client that reads as fast as the broker writes gets this much before other clients have their turn."""
 
 
-_NO_WAIT: Final = getattr(os, "RWF_NOWAIT", 0)
 _MORE_FOLLOWS: Final = getattr(socket, "MSG_MORE", 0)
 
 
@@ -108,8 +108,6 @@ class TransportOutput:
 
     def send(self, parts: Sequence[Part]) -> None:
         """See :class:`Output`."""
-        if len(parts) > 1:
-            parts = _join(parts)
         if len(parts) == 1 and not self.is_blocked and not isinstance(part := parts[0], Slice):
             # Most answers.
             self._transport.write(part)
@@ -131,41 +129,43 @@ class TransportOutput:
         self._is_paused = False
         self._go_on()
 
-    def _go_on(self) -> None:
-        self._send_queue()
+    def _go_on(self, *, is_cached: bool = False) -> None:
+        self._send_queue(is_cached=is_cached)
         if not self.is_blocked:
             self._drained()
 
-    def _send_queue(self) -> None:
+    def _send_queue(self, *, is_cached: bool = False) -> None:
+        """``is_cached``: the next chunk was just read."""
         queue = self._queue
+        read: _Read = os.pread if self._loop is None else cold_reads.read_cached
         while queue and not self._is_paused and not self._is_reading:
+            _join_next(queue, read)
             part = queue[0]
+            read_next, is_cached = os.pread if is_cached else read, False
             if not isinstance(part, Slice):
                 queue.popleft()
                 self._transport.write(part)
                 continue
-            size = min(part.size, _COPIED_BYTES)
-            if self._loop is not None and size > _SURELY_CACHED_BYTES and not _is_in_page_cache(part, size):
-                self._is_reading = True
-                size = min(part.size, _CHUNK_BYTES)
-                reading = self._loop.run_in_executor(None, os.pread, part.descriptor, size, part.position)
-                # The callback also keeps the file of the slice open.
-                reading.add_done_callback(functools.partial(self._was_read, part))
-                return
             try:
-                data = os.pread(part.descriptor, size, part.position)
+                data = read_next(part.descriptor, min(part.size, _COPIED_BYTES), part.position)
             except OSError:
                 data = b""
+            if data is None:
+                assert self._loop is not None
+                self._is_reading = True
+                _load_next(queue, self._loop).add_done_callback(self._was_read)
+                return
             self._send_slice(part, data)
 
-    def _was_read(self, part: Slice, reading: asyncio.Future[bytes]) -> None:
+    def _was_read(self, reading: asyncio.Future[None]) -> None:
         self._is_reading = False
-        data = b"" if reading.exception() is not None else reading.result()
-        if self._queue:
-            self._send_slice(part, data)
-            self._go_on()
+        if reading.exception() is not None:
+            self._queue.clear()
+            self._failed()
+        elif self._queue:
+            self._go_on(is_cached=True)
 
-    def _send_slice(self, part: Slice, data: bytes) -> None:
+    def _send_slice(self, part: Slice, data: bytes | bytearray) -> None:
         """Send the start of the first slice of the queue."""
         if not data:
             # The disk has failed, or the log was truncated, and the client knows the size of the answer already.
@@ -211,8 +211,6 @@ class SocketOutput:
     def send(self, parts: Sequence[Part]) -> None:
         """Send as much as the socket takes now, and the rest when it can take more."""
         queue = self._queue
-        if len(parts) > 1:
-            parts = _join(parts)
         was_blocked = bool(queue)
         if not was_blocked and len(parts) == 1 and not isinstance(part := parts[0], Slice):
             # Most answers: the socket takes all of it.
@@ -281,17 +279,8 @@ class SocketOutput:
         if is_done:
             self._drained()
 
-    def _read_from_disk(self, part: Slice, size: int) -> None:
-        """Let a thread bring the start of a slice into the page cache."""
-        self._is_reading = True
-        reading = self._loop.run_in_executor(None, os.pread, part.descriptor, size, part.position)
-        # The callback also keeps the file of the slice open.
-        reading.add_done_callback(functools.partial(self._was_read, part))
-
-    def _was_read(self, part: Slice, reading: asyncio.Future[bytes]) -> None:
+    def _was_read(self, reading: asyncio.Future[None]) -> None:
         self._is_reading = False
-        if not self._queue:
-            return
         if reading.exception() is not None:
             self._fail()
         elif self._send_queue(is_cached=True):
@@ -308,14 +297,15 @@ class SocketOutput:
         turn = 0
         try:
             while queue:
+                _join_next(queue, cold_reads.read_cached)
                 part = queue[0]
                 if isinstance(part, Slice):
                     size = part.size
                     chunk = min(size, _CHUNK_BYTES)
-                    if chunk > _SURELY_CACHED_BYTES and not is_cached and not _is_in_page_cache(part, chunk):
-                        self._read_from_disk(part, chunk)
+                    if not is_cached and not cold_reads.is_cached(part.descriptor, chunk, part.position):
+                        self._is_reading = True
+                        _load_next(queue, self._loop).add_done_callback(self._was_read)
                         return False
-                    is_cached = False
                     count = os.sendfile(self._socket, part.descriptor, part.position, chunk)
                     if count == 0:
                         # The log was truncated, and the client knows the size of the answer already.
@@ -335,6 +325,7 @@ class SocketOutput:
                     queue[0] = Slice(part.file, part.position + count, size - count)
                 else:
                     queue[0] = memoryview(part)[count:]
+                is_cached = False
                 turn += count
                 if turn > _TURN_BYTES:
                     return not queue
@@ -349,42 +340,45 @@ class SocketOutput:
         self._failed()
 
 
-def _join(parts: Sequence[Part]) -> Sequence[Part]:
-    """Copy small neighbours into one part: a copy costs less than another system call, and the client wakes up once."""
-    joined: list[Part] = []
-    small = bytearray()
-    for part in parts:
+def _join_next(queue: deque[Part], read: _Read) -> None:
+    """Copy the small parts at the head of a queue into one: that saves system calls, and the client wakes up once."""
+    if len(queue) < 2 or not _is_small(queue[0]) or not _is_small(queue[1]):
+        return
+    joined = bytearray()
+    while queue and len(joined) < _COPIED_BYTES and _is_small(part := queue[0]):
         if isinstance(part, Slice):
-            if part.size <= _SMALL_BYTES:
-                try:
-                    data = os.pread(part.descriptor, part.size, part.position)
-                except OSError:
-                    # The disk has failed. The next attempt fails, too, where the connection is closed for it.
-                    data = b""
-                if len(data) == part.size:
-                    small += data
-                    continue
-        elif len(part) <= _SMALL_BYTES:
-            small += part
-            continue
-        if small:
-            joined.append(small)
-            small = bytearray()
-        joined.append(part)
-    if small:
-        joined.append(small)
-    return joined
+            try:
+                data = read(part.descriptor, part.size, part.position)
+            except OSError:
+                # The disk has failed. The next attempt fails, too, where the connection is closed for it.
+                break
+            if data is None or len(data) < part.size:
+                break
+            joined += data
+        else:
+            joined += part
+        queue.popleft()
+    if joined:
+        queue.appendleft(joined)
 
 
-def _is_in_page_cache(part: Slice, size: int) -> bool:
-    """Whether the first bytes of a slice can be sent without the disk, judged by their first and last one."""
-    byte = [bytearray(1)]
-    try:
-        for position in (part.position, part.position + size - 1):
-            os.preadv(part.descriptor, byte, position, _NO_WAIT)
-    except BlockingIOError:
-        return False
-    except OSError:
-        # This file system does not support the question.
-        return True
-    return True
+def _is_small(part: Part) -> bool:
+    return (part.size if isinstance(part, Slice) else len(part)) <= _SMALL_BYTES
+
+
+def _load_next(queue: deque[Part], loop: asyncio.AbstractEventLoop) -> asyncio.Future[None]:
+    """Let a thread bring the next chunk of a queue into the page cache. The job's slices keep their files open."""
+    slices: list[Slice] = []
+    left = _CHUNK_BYTES
+    for part in queue:
+        if isinstance(part, Slice):
+            slices.append(part)
+            left -= part.size
+            if left <= 0 or len(slices) == _LOADED_SLICES_MAX:
+                break
+
+    def load() -> None:
+        for each in slices:
+            cold_reads.load(each.descriptor, min(each.size, _CHUNK_BYTES), each.position)
+
+    return loop.run_in_executor(None, load)

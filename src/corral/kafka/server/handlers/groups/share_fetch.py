@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.groups.consumer.assignors import TopicIdPartition
 from corral.kafka.groups.share.partition import Acknowledgement, AcknowledgeType, AcquiredRecords
-from corral.kafka.groups.share.reader import FetchLimits, ShareReader
+from corral.kafka.groups.share.reader import Fetched, FetchLimits, ShareReader
 from corral.kafka.groups.share.sessions import CLOSE, OPEN, ShareSession
 from corral.kafka.groups.share.state import ShareKey
 from corral.kafka.protocol.errors import ErrorCode, RequestError
@@ -27,7 +28,10 @@ from corral.kafka.protocol.messages.share_groups import (
     ShareLeaderIdAndEpoch,
     ShareNodeEndpoint,
 )
+from corral.kafka.quotas.throttling import FETCHED_BYTES, Throttling
 from corral.kafka.security.acls import Operation, ResourceType
+from corral.kafka.server.network.connection import Connection
+from corral.system.disk.cold_reads import ColdReads, NotCachedError
 
 if TYPE_CHECKING:
     from corral.kafka.metadata.cache import MetadataCache
@@ -38,6 +42,8 @@ if TYPE_CHECKING:
 
 _STRICT: Final = 1
 """Acquire mode in which a member never gets more records than it has asked for."""
+_RESPONSE_BYTES: Final = 1 << 20
+"""A response is in memory until the member has read it. So it takes no further batch once it has this size."""
 
 Result = tuple[ErrorCode, str | None]
 _MAY_RENEW: Final = "share.renew.acknowledge.enable"
@@ -52,6 +58,7 @@ class ShareFetchHandlers:
     loop: asyncio.AbstractEventLoop
     metadata: MetadataCache
     share_groups: ShareGroups
+    throttling: Throttling
 
     async def fetch(self, request: Request, message: ShareFetchRequest) -> None:
         """Take over acknowledgements, then wait until records are available or the client's time is over."""
@@ -80,6 +87,8 @@ class ShareFetchHandlers:
             _update(session, message)
             if not message.is_renew_ack:
                 await self._fetch(request, session, message, results)
+        if results.throttle_ms and isinstance(request.connection, Connection):
+            request.connection.mute_for(results.throttle_ms)
         request.reply(results.response(lock_ms))
 
     async def _acknowledge(
@@ -130,42 +139,62 @@ class ShareFetchHandlers:
         self, request: Request, session: ShareSession, message: ShareFetchRequest, results: _Results
     ) -> None:
         """Acquire records from the partitions of a session; wait for some if there are none."""
-        waiter = _Waiter()
-        watched: dict[ShareReader, None] = {}
+        changes = _Changes(session)
         deadline = self.loop.time() + message.max_wait_ms / 1000
-        bytes_left, records_left = message.max_bytes, message.max_records
+        bytes_left, records_left = min(message.max_bytes, _RESPONSE_BYTES), message.max_records
+        is_strict, reads = message.share_acquire_mode == _STRICT, ColdReads(bytes_left)
         try:
-            while True:
-                waiter.event.clear()
-                for partition in tuple(session.partitions):
-                    if bytes_left <= 0 or records_left <= 0 or session.is_closed:
+            while bytes_left > 0 and records_left > 0 and not session.is_closed and not results.throttle_ms:
+                if not changes.due:
+                    if not results.are_empty:
                         return
-                    reader = self._open(request, session, partition)
-                    if not isinstance(reader, ShareReader):
-                        results.of(partition).error_code = reader
-                        continue
-                    if reader not in watched:
-                        reader.watch(waiter)
-                        watched[reader] = None
-                    is_strict = message.share_acquire_mode == _STRICT
-                    limits = FetchLimits(bytes_left, records_left, is_strict, max(message.batch_size, 1))
-                    fetched = reader.fetch(session.member_id, limits, self.clock.monotonic_ms())
-                    if fetched.error:
-                        results.of(partition).error_code = fetched.error
-                    if fetched.acquired:
-                        results.add(partition, fetched.records, fetched.acquired)
-                        session.serve_later(partition)
-                        bytes_left -= len(fetched.records)
-                        records_left -= sum(piece.last - piece.first + 1 for piece in fetched.acquired)
-                if not results.are_empty:
-                    return
-                async with asyncio.timeout_at(deadline):
-                    await waiter.event.wait()
+                    await changes.wait(deadline)
+                    continue
+                partition, _ = changes.due.popitem(last=False)
+                if partition not in session.partitions:
+                    continue
+                reader = self._open(request, session, partition)
+                if not isinstance(reader, ShareReader):
+                    results.of(partition).error_code = reader
+                    continue
+                changes.watch(reader, partition)
+                limits = FetchLimits(bytes_left, records_left, is_strict, max(message.batch_size, 1))
+                try:
+                    fetched, results.throttle_ms = reads.attempt(
+                        reader.partition.log.filesystem, self._acquire, request, session, reader, limits
+                    )
+                except NotCachedError:
+                    if results.has_records:
+                        # Their locks are running. This partition comes before theirs the next time.
+                        return
+                    await reads.load()
+                    changes.due[partition] = None
+                    changes.due.move_to_end(partition, last=False)
+                    continue
+                if fetched.error:
+                    results.of(partition).error_code = fetched.error
+                if fetched.acquired:
+                    results.add(partition, fetched.records, fetched.acquired)
+                    changes.due.pop(partition, None)
+                    session.serve_later(partition)
+                    bytes_left -= len(fetched.records)
+                    records_left -= sum(piece.last - piece.first + 1 for piece in fetched.acquired)
         except TimeoutError:
             return
         finally:
-            for reader in watched:
-                reader.unwatch(waiter)
+            changes.close()
+
+    def _acquire(
+        self, request: Request, session: ShareSession, reader: ShareReader, limits: FetchLimits
+    ) -> tuple[Fetched, int]:
+        """Records within the client's quota, and its throttle time. Acquired records cannot be withheld any more."""
+        throttling, client = self.throttling, (request.principal, request.client_id)
+        if throttling.is_active:
+            if delay_ms := throttling.fetch_delay_ms(*client, 1):
+                return Fetched(), delay_ms
+            limits = limits._replace(bytes_max=throttling.fetch_bytes_max(*client, limits.bytes_max))
+        fetched = reader.fetch(session.member_id, limits, self.clock.monotonic_ms())
+        return fetched, throttling.charge(FETCHED_BYTES, *client, len(fetched.records)) if throttling.is_active else 0
 
     async def acknowledge(self, request: Request, message: ShareAcknowledgeRequest) -> None:
         """Take over acknowledgements. The last ones of a session end it."""
@@ -235,14 +264,39 @@ def _update(session: ShareSession, message: ShareFetchRequest) -> None:
             session.partitions.pop((topic.topic_id, index), None)
 
 
-class _Waiter:
-    """Wakes a request that waits for records."""
+class _Changes:
+    """The partitions that a request has to look at: first all, then those that change while it waits."""
 
-    def __init__(self) -> None:
+    def __init__(self, session: ShareSession) -> None:
+        self.due: OrderedDict[TopicIdPartition, None] = OrderedDict.fromkeys(session.partitions)
         self.event = asyncio.Event()
+        self._watchers: dict[ShareReader, _Watcher] = {}
+
+    def watch(self, reader: ShareReader, partition: TopicIdPartition) -> None:
+        if reader not in self._watchers:
+            watcher = self._watchers[reader] = _Watcher(self, partition)
+            reader.watch(watcher)
+
+    async def wait(self, deadline: float) -> None:
+        """Raises TimeoutError at the loop's ``deadline``."""
+        self.event.clear()
+        async with asyncio.timeout_at(deadline):
+            await self.event.wait()
+
+    def close(self) -> None:
+        for reader, watcher in self._watchers.items():
+            reader.unwatch(watcher)
+        self._watchers.clear()
+
+
+@dataclass(eq=False, slots=True)
+class _Watcher:
+    changes: _Changes
+    partition: TopicIdPartition
 
     def partition_changed(self) -> None:
-        self.event.set()
+        self.changes.due[self.partition] = None
+        self.changes.event.set()
 
 
 class _Results:
@@ -251,6 +305,8 @@ class _Results:
     def __init__(self, metadata: MetadataCache, request: Request) -> None:
         self._leaders = _NewLeaders(metadata, request)
         self._partitions: dict[TopicIdPartition, ShareFetchPartitionData] = {}
+        self.has_records = False
+        self.throttle_ms = 0
 
     @property
     def are_empty(self) -> bool:
@@ -267,7 +323,7 @@ class _Results:
     def add(self, partition: TopicIdPartition, records: bytes, acquired: Sequence[AcquiredRecords]) -> None:
         """The member has got records."""
         result = self.of(partition)
-        result.records = records
+        result.records, self.has_records = records, True
         result.acquired_records = [
             AcquiredRecordsField(first_offset=piece.first, last_offset=piece.last, delivery_count=piece.deliveries)
             for piece in acquired
@@ -281,6 +337,7 @@ class _Results:
             if ErrorCode.NOT_LEADER_OR_FOLLOWER in (result.error_code, result.acknowledge_error_code):
                 result.current_leader = self._leaders.add(topic_id, index)
         return ShareFetchResponse(
+            throttle_time_ms=self.throttle_ms,
             acquisition_lock_timeout_ms=lock_ms,
             responses=list(topics.values()),
             node_endpoints=self._leaders.endpoints(),

@@ -30,6 +30,9 @@ METRICS = {
     "p999_ms": Metric("p99.9, ms"),
     "memory_mib": Metric("resident memory, MiB"),
     "growth_mib": Metric("growth from the second to the last quarter, MiB"),
+    "added_mib": Metric("added resident memory, MiB"),
+    "held_ms": Metric("longest wait of another client, ms"),
+    "response_ms": Metric("until the response, ms"),
     "batch_us": Metric("CPU per batch, µs"),
     "outage_ms": Metric("until the next write, ms"),
 }

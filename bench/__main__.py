@@ -23,7 +23,11 @@ from bench.kafka import (
     churn,
     compaction,
     controller,
+<<<<<<< Updated upstream
     journals,
+=======
+    fetching,
+>>>>>>> Stashed changes
     messaging,
     messaging_size,
     moving,
@@ -71,7 +75,11 @@ _MEASUREMENTS: dict[str, Callable[[Bench, Million], list[Section]]] = {
     "resync": lambda bench, _: resync.measure(bench),
     "messaging": lambda bench, _: messaging.measure(bench),
     "recovery": lambda bench, _: recovery.measure(bench),
+<<<<<<< Updated upstream
     "journals": lambda bench, _: journals.measure(bench),
+=======
+    "fetching": lambda bench, _: fetching.measure(bench),
+>>>>>>> Stashed changes
     "broker-failover": lambda bench, _: broker_failover.measure(bench),
     "nodes": lambda bench, _: nodes.measure(bench),
     "churn": lambda bench, _: churn.measure(bench),

@@ -224,10 +224,10 @@ class PartitionLog:
 
     @property
     def last_stable_offset(self) -> int:
-        """``read_committed`` consumers read up to here."""
+        """``read_committed`` consumers read up to here. The first records of an open transaction may be deleted."""
         unstable = self._producers.first_unstable_offset
         high_watermark = self.high_watermark
-        return high_watermark if unstable is None or unstable > high_watermark else unstable
+        return high_watermark if unstable is None else min(max(unstable, self.start_offset), high_watermark)
 
     def advance_high_watermark(self, offset: int) -> None:
         """Note that everything below an offset is replicated. It is kept within the log."""

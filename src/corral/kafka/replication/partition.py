@@ -55,8 +55,8 @@ class RemoteLog(Protocol):
     async def producers_at(self, offset: int) -> Producers | None:
         """The producers of the records before an offset, if the store has them. Raises StorageError."""
 
-    def aborted_transactions(self, offset: int) -> list[tuple[int, int]]:
-        """Those that concern records that were read from an offset on: producer id and first offset."""
+    def aborted_transactions(self, offset: int, last: int) -> list[tuple[int, int]]:
+        """Those that concern records that were read from ``offset`` to ``last``: producer id and first offset."""
 
 
 class Partition:
@@ -467,7 +467,7 @@ class Partition:
     def aborted_transactions(self, first: int, last: int) -> list[tuple[int, int]]:
         """See :meth:`PartitionLog.aborted_transactions`. The records from ``first`` on were read just now."""
         if self.remote_log is not None and first < self.log.first_stored_offset:
-            return self.remote_log.aborted_transactions(first)
+            return self.remote_log.aborted_transactions(first, last)
         return self.log.aborted_transactions(first, last)
 
     def remote_log_changed(self) -> None:

@@ -525,7 +525,7 @@ class Broker:
             QuotaHandlers(entity_configs),
             SaslHandlers(),
             ScramHandlers(entity_configs),
-            ShareFetchHandlers(authorizer, clock, loop, metadata, share),
+            ShareFetchHandlers(authorizer, clock, loop, metadata, share, self.throttling),
             ShareGroupHandlers(clock, self.coordinator_topics, groups, metadata, self._offset_search, share.store),
             ShareStateHandlers(share.states),
             StreamsGroupHandlers(authorizer, clock, groups, loop, topics),

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import io
 import logging
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -223,22 +223,21 @@ class Tier:
             return AWAITED
         self._read_ahead(name, description, number + 1)
         found = find_batch(piece, 0, piece.size, offset, piece.size)
+        is_last = number + 1 == len(description.pieces)
+        following = segment.end_offset if is_last else description.pieces[number + 1].first_offset
         if found is None:
             # Compaction has left a gap here, before the topic got tiered storage.
-            is_last = number + 1 == len(description.pieces)
-            following = segment.end_offset if is_last else description.pieces[number + 1].first_offset
             end = self.partition.log.end_offset
             return self.partition.read(following, max_bytes, end, at_least_one=at_least_one)
         position, _, size = found
         end = piece.size
         if end - position > max_bytes:
-            above = find_batch(piece, position, piece.size, NO_OFFSET, position + max_bytes)
-            end = above[0] if above is not None else end
-            if end <= position:
-                if not at_least_one:
-                    return NOTHING
-                end = position + size
-        return Slice(piece, position, end - position)
+            if size > max_bytes and not at_least_one:
+                return NOTHING
+            above = find_batch(piece, position, piece.size, NO_OFFSET, position + max(max_bytes, size))
+            if above is not None:
+                end, following, _ = above
+        return Slice(piece, position, end - position, following)
 
     def _is_listed(self, max_age_ms: int) -> bool:
         """Whether the segments are known, from a list that is not too old. If not, it is asked for."""
@@ -306,7 +305,7 @@ class Tier:
                 last.end_offset,
             )
 
-    def aborted_transactions(self, offset: int) -> list[tuple[int, int]]:
+    def aborted_transactions(self, offset: int, last: int) -> list[tuple[int, int]]:
         """See :class:`~corral.kafka.replication.partition.RemoteLog`."""
         segment = self._find(offset)
         if segment is None:
@@ -314,7 +313,14 @@ class Tier:
         description = self.context.downloads.description(self.folder + segment.name, lambda: None)
         if description is None:
             raise StorageError("the description of the segment is not here", Path(segment.name))
-        return [(each.producer_id, each.first_offset) for each in description.aborted if each.last_offset >= offset]
+        aborted, found = description.aborted, []
+        for index in range(bisect_left(aborted, offset, key=lambda each: each.last_offset), len(aborted)):
+            each = aborted[index]
+            if each.first_offset <= last:
+                found.append((each.producer_id, each.first_offset))
+            if each.last_stable_offset > last:
+                break
+        return found
 
     async def find_since(self, timestamp: int) -> TimestampAndOffset | None:
         """The first record in the store that is not older than a time (ms since the epoch).

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final, NamedTuple, Protocol
@@ -190,7 +189,7 @@ class ShareReader:
 
     def _read_log(self, offset: int, bytes_max: int, upper: int) -> bytes:
         found = self.partition.read(offset, bytes_max, upper, at_least_one=True)
-        return os.pread(found.descriptor, found.size, found.position) if found.size else b""
+        return b"" if found.file is None else found.file.read(found.position, found.size)
 
     def _visible(self, headers: list[tuple[int, BatchHeader]]) -> list[LogBatch]:
         """The offsets of the batches, and whether members may see their records."""

@@ -23,11 +23,8 @@ from bench.kafka import (
     churn,
     compaction,
     controller,
-<<<<<<< Updated upstream
-    journals,
-=======
     fetching,
->>>>>>> Stashed changes
+    journals,
     messaging,
     messaging_size,
     moving,
@@ -75,11 +72,8 @@ _MEASUREMENTS: dict[str, Callable[[Bench, Million], list[Section]]] = {
     "resync": lambda bench, _: resync.measure(bench),
     "messaging": lambda bench, _: messaging.measure(bench),
     "recovery": lambda bench, _: recovery.measure(bench),
-<<<<<<< Updated upstream
     "journals": lambda bench, _: journals.measure(bench),
-=======
     "fetching": lambda bench, _: fetching.measure(bench),
->>>>>>> Stashed changes
     "broker-failover": lambda bench, _: broker_failover.measure(bench),
     "nodes": lambda bench, _: nodes.measure(bench),
     "churn": lambda bench, _: churn.measure(bench),

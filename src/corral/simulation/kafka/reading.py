@@ -15,7 +15,7 @@ from corral.kafka.protocol.messages.data import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
-from corral.kafka.records.batch import BatchHeader, read_records
+from corral.kafka.records.batch import BatchHeader, checksum, read_records
 
 if TYPE_CHECKING:
     from corral.simulation.kafka.routes import Routes
@@ -64,6 +64,10 @@ async def fetch(routes: Routes, partition: int, offset: int, *, only_committed: 
     data = memoryview(found.records or b"")
     while data:
         header = BatchHeader.at(data)
+        if checksum(data[: header.size]) != header.crc:
+            # An application seeks past a damaged batch. The checkers decide whether its records may be lost.
+            next_offset, data = max(next_offset, header.base_offset) + 1, data[header.size :]
+            continue
         while aborted and aborted[0][0] <= header.last_offset:
             aborting.add(aborted.pop(0)[1])
         if header.is_control:

@@ -1,8 +1,7 @@
-"""How a controller without data finds its quorum, and whether it may vote.
+"""How a controller without data finds its voters, and whether its cluster has run before.
 
-It cannot tell a new cluster from a lost disk by itself. After a lost disk its vote could elect a voter that lacks
-committed metadata, or begin a second cluster. So it asks the others, and votes only on evidence that the cluster is
-new: a majority of the voters has no history, and no controller knows of any.
+Partitions on its disk and controllers that do not vote are evidence that an election would not see. When the controller
+may vote is decided as in any ensemble: see :mod:`corral.zookeeper.quorum.election.roll_call`.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ class Discovery:
         """Whether the member will have to catch up with ACLs that decide who may connect."""
 
     async def run(self, dialer: Dialer) -> None:
-        """Return when the member may start: as a founder, or, with :attr:`knows_history`, to follow a leader."""
+        """Return when the member may start: as a founder, or, with :attr:`knows_history`, as an incomplete member."""
         settings, loop = self._settings, asyncio.get_running_loop()
         backoff = Backoff(_PAUSE_FIRST_S, _PAUSE_MAX_S)
         warn_at = loop.time() + _WARNING_INTERVAL_S
@@ -60,16 +59,28 @@ class Discovery:
         self.knows_history |= any(status.knows_history for status in statuses)
         self.has_cluster_acls |= any(status.has_cluster_acls for status in statuses)
         led = next((status for status in statuses if status.leader_id not in (None, me)), None)
+        survivors = [each for each in statuses if each.node_id in each.voters and (each.last_zxid or each.epoch)]
+        source = led or max(survivors if self.knows_history else (), key=lambda each: each.last_zxid, default=None)
         if self._settings.record.is_dynamic:
-            if led is not None:
-                self.voters = led.voters
+            if source is not None:
+                self.voters = source.voters
             elif not self.voters and not self.knows_history:
                 self.voters = next((status.voters for status in statuses if status.voters), {})
-        if led is not None:
+        elif other := next((each for each in survivors if each.voters.keys() != self.voters.keys()), None):
+            return (
+                f"controller {other.node_id} has the voters {sorted(other.voters)}, but controller.quorum.voters here"
+                f" has {sorted(self.voters)}. Restart them with the same list"
+            )
+        if source is not None:
             self.knows_history = True
             return None
         if self.knows_history:
-            return "its cluster has run before, and the other voters have no leader. Start a majority of them"
+            if absent := sorted(self.voters.keys() - {me, *(status.node_id for status in statuses)}):
+                return f"its cluster has run before, and no running voter has the metadata. Start the voters {absent}"
+            return (
+                "its cluster has run before, but no voter has the metadata. Check metadata.log.dir. If the metadata is"
+                " lost, `corral recover --new-cluster` creates the topics again"
+            )
         if not self.voters:
             return (
                 "no bootstrap server knows the voters. Start the other controllers; for a new cluster, run"

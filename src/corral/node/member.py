@@ -30,7 +30,7 @@ from corral.zookeeper.server.config.model import (
     StorageConfig,
     TreeConfig,
 )
-from corral.zookeeper.storage.files import CURRENT_EPOCH, MEMBERS, VERSION_DIRECTORY
+from corral.zookeeper.storage.files import CURRENT_EPOCH, MEMBERS, VERSION_DIRECTORY, list_logs, list_snapshots
 from corral.zookeeper.tree.znode import STAT
 
 if TYPE_CHECKING:
@@ -46,6 +46,8 @@ log = logging.getLogger(__name__)
 _CLUSTER_ID: Final = "/cluster/id"
 _BROKERS: Final = b"/brokers/ids"
 _KNOWN_BROKERS: Final = b"/brokers/known"
+_FOUNDING_S: Final = 3.0
+"""How long empty voters wait for the others, which may have data, before they begin a new cluster."""
 _TICK_MS: Final = 250
 _INIT_LIMIT_MS: Final = 20_000
 """For a follower to receive the leader's snapshot."""
@@ -97,7 +99,10 @@ class Member:
 
     def _has_data(self) -> bool:
         """Whether the member has ever synced with a leader."""
-        return (self._settings.directory / VERSION_DIRECTORY / CURRENT_EPOCH).exists()
+        directory = self._settings.directory / VERSION_DIRECTORY
+        if (directory / CURRENT_EPOCH).exists() or list_logs(directory):
+            return True
+        return any(each.zxid for each in list_snapshots(directory))
 
     async def _listen(self) -> None:
         config = self._settings.secured
@@ -150,6 +155,7 @@ class Member:
             security=MemberChannels(config, self._gate, self._dialer, machine),
             client_port=ClientChannel(config, self._gate, machine),
             votes_without_history=votes_without_history,
+            founding_s=_FOUNDING_S,
         )
         self.peer = peer
         await peer.start()
@@ -170,7 +176,12 @@ class Member:
         """What other nodes are told."""
         settings, peer, discovery = self._settings, self.peer, self._discovery
         status = MemberStatus(
-            settings.node_id, discovery.voters, settings.record.is_dynamic, discovery.knows_history, self._cluster_id()
+            settings.node_id,
+            discovery.voters,
+            settings.record.is_dynamic,
+            discovery.knows_history,
+            self._cluster_id(),
+            has_kraft_metadata=settings.has_kraft_metadata,
         )
         if peer is None or not peer.is_open:
             return status
@@ -179,7 +190,7 @@ class Member:
             voters=voters_in(peer.elector.election.committed.to_text()),
             knows_history=discovery.knows_history or peer.history.last_zxid > 0,
             leader_id=peer.leader,
-            epoch=0 if peer.term is None else peer.term.epoch,
+            epoch=peer.history.current_epoch if peer.term is None else peer.term.epoch,
             has_cluster_acls=any(admission.has_cluster_acls() for admission in self._admissions),
             last_zxid=peer.history.last_zxid,
             learners={learner.sid: learner.acknowledged for learner in learners if learner.is_synced},

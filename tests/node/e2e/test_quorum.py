@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
 from pathlib import Path
 
 import pytest
@@ -12,7 +11,6 @@ from click.testing import CliRunner
 from corral import client
 from corral.cli.main import corral
 from corral.kafka.controller.member import IdentityError
-from corral.kafka.log.dirs.directory import QUORUM_DATA
 from corral.kafka.protocol.messages import quorum
 from corral.kafka.server.quorum import QuorumError
 from corral.node.dialing import Dialer
@@ -61,8 +59,7 @@ def test_a_lost_disk_does_not_elect_a_voter_that_lags(tmp_path: Path) -> None:
             await nodes.lose_disk(0)
             await nodes.stop(256)
             await nodes.start(3000, 0, waits=False)
-            await rounds_of_discovery(nodes, 0)
-            assert nodes.running[0].peer is None
+            await until(lambda: (peer := nodes.running[0].peer) and "for server 256, because" in peer.waiting)
             await nodes.start(256)
             await nodes.until_served(0, 256, 3000)
             assert all(has(nodes, node_id, "/committed") for node_id in nodes.running)
@@ -72,7 +69,7 @@ def test_a_lost_disk_does_not_elect_a_voter_that_lags(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
-def test_a_survivors_directory_revives_the_quorum_and_voters_become_dynamic(tmp_path: Path) -> None:
+def test_a_survivor_revives_the_quorum_and_voters_become_dynamic(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with Nodes(tmp_path, (1, 2, 3)) as nodes:
             for node_id in (1, 2, 3):
@@ -85,12 +82,9 @@ def test_a_survivors_directory_revives_the_quorum_and_voters_become_dynamic(tmp_
             await nodes.start(3, waits=False)
             await until(lambda: nodes.running[3].peer)
             await nodes.start(1, 2, waits=False)
-            await rounds_of_discovery(nodes, 1)
-            await rounds_of_discovery(nodes, 2)
-            assert (nodes.running[1].peer, nodes.running[2].peer) == (None, None)
+            await nodes.until_served(1, 2, 3)
 
             await nodes.stop(1, 2, 3)
-            shutil.copytree(nodes.data(3) / QUORUM_DATA, nodes.data(1) / QUORUM_DATA, dirs_exist_ok=True)
             for node_id in (1, 2, 3):
                 nodes.write(node_id, nodes.bootstrap(1, 2, 3))
             await nodes.start(1, 2, 3)

@@ -89,7 +89,7 @@ class ScriptedLeader:
             machine=Machine(filesystem=self.filesystem),
         )
 
-        async def elect(zxid: int, epoch: int) -> Elected:
+        async def elect(zxid: int, epoch: int, standing: object) -> Elected:
             return Elected(self.part, Vote(1 if self.part is Role.LEADING else LEADER, zxid, 1, epoch))
 
         elector: Any = self.peer.elector

@@ -195,7 +195,7 @@ class ScriptedLearners:
             machine=Machine(filesystem=self.filesystem),
         )
 
-        async def elect(zxid: int, epoch: int) -> Elected:
+        async def elect(zxid: int, epoch: int, standing: object) -> Elected:
             return Elected(Role.LEADING, Vote(LEADER, zxid, 1, epoch))
 
         elector: Any = self.peer.elector

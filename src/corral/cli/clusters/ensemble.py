@@ -16,6 +16,7 @@ from corral.ops.cluster.control import ask_all, member_as_json, restart_in_turn,
 from corral.ops.cluster.ensemble_files import PORTS_PER_MEMBER, ports_of_members, write_files
 from corral.ops.cluster.members import Remote, members_of
 from corral.ops.cluster.ports import choose_ports, explain_listen_errors
+from corral.ops.datadir.accept_loss import accept_voter_loss
 from corral.system.net.address import bracketed
 
 
@@ -89,3 +90,15 @@ def status(target: Path, remote: Remote, wants_json: bool) -> None:
 def restart(target: Path, remote: Remote) -> None:
     """Restart the servers one after the other, each after the one before serves again. The leader is last."""
     sys.exit(0 if restart_in_turn(TERMINAL, members_of(target, remote)) else 1)
+
+
+@ensemble.command("accept-loss")
+@click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path))
+def accept_loss(directory: Path) -> None:
+    """Let a voter that has lost data vote without waiting for all voters. Acknowledged writes may be lost.
+
+    Run it on that voter's machine; the voter can keep running. DIRECTORY is its dataDir, or __cluster_metadata-1 of a
+    Kafka 4 controller.
+    """
+    accept_voter_loss(directory)
+    click.echo("The voter will go on with the best data of a quorum.")

@@ -22,4 +22,5 @@ def print_members(members: Sequence[Member], found: Sequence[Health]) -> None:
         rows.append((member.name, each.mode or reason_not_serving(health), each.zxid or "", clients, each.address))
     print_rows(COLUMNS, rows, as_json=False)
     for member, health in zip(members, found, strict=True):
-        report(TERMINAL, member, (health.error or "").splitlines())
+        waiting = None if health.status is None else health.status.waiting
+        report(TERMINAL, member, (health.error or waiting or "").splitlines())

@@ -146,6 +146,8 @@ def print_status(program: Program, *, as_json: bool = False) -> int:
     if status.mode is None:
         reason = "it has not joined a quorum" if status.kind == "server" else "it has not joined its cluster"
         click.echo(f"Error: the server is running but serves no clients, because {reason}.")
+        if status.waiting is not None:
+            click.echo(status.waiting)
         return 1
     click.echo(f"Mode: {status.mode}")
     return 0

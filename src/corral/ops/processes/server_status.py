@@ -40,6 +40,8 @@ class ServerStatus(NamedTuple):
     broker_id: int | None = None
     trouble: Diagnosis | None = None
     """What its machine shows to be wrong."""
+    waiting: str | None = None
+    """For which voters it waits after a loss of data."""
 
     @property
     def serves(self) -> bool:
@@ -60,6 +62,8 @@ class ServerStatus(NamedTuple):
             found["broker_id"] = self.broker_id
         if self.trouble is not None:
             found["trouble"] = self.trouble._asdict()
+        if self.waiting is not None:
+            found["waiting"] = self.waiting
         return found
 
     @classmethod
@@ -74,6 +78,7 @@ class ServerStatus(NamedTuple):
             printed.get("kind", "server"),
             printed.get("broker_id"),
             Diagnosis.from_json(printed.get("trouble")),
+            printed.get("waiting"),
         )
 
 
@@ -86,7 +91,9 @@ def ask_status(address: Address, timeout_s: float = PROBE_S, tls: TlsSettings | 
     fields = parse_srvr(response)
     connections = fields.get("Connections", "")
     clients = int(connections) - 1 if connections.isdecimal() else None
-    return ServerStatus(str(address), bool(response), fields.get("Mode"), fields.get("Zxid"), clients)
+    return ServerStatus(
+        str(address), bool(response), fields.get("Mode"), fields.get("Zxid"), clients, waiting=fields.get("Election")
+    )
 
 
 def parse_srvr(response: str) -> dict[str, str]:

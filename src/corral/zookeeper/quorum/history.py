@@ -21,16 +21,19 @@ from corral.jute.ops import SET_DATA
 from corral.jute.owner import OwnerRules
 from corral.jute.paths import CONFIG
 from corral.jute.records import SetDataTxn
-from corral.system.disk.filesystem import REAL, FileSystem, remove_if_present
-from corral.system.errors import StorageError
+from corral.system.disk.filesystem import REAL, FileSystem, remove_if_present, replace_file
+from corral.system.errors import DiskError, StorageError
+from corral.zookeeper.quorum.election.vote import Standing
 from corral.zookeeper.quorum.ensemble import Ensemble, parse_ensemble
+from corral.zookeeper.quorum.integrity import Integrity, read_epoch
+from corral.zookeeper.quorum.lineage import EpochStart, Lineage
 from corral.zookeeper.storage.errors import LogGapError
 from corral.zookeeper.storage.files import (
     ACCEPTED_EPOCH,
     CURRENT_EPOCH,
+    LINEAGE,
     list_logs,
     list_snapshots,
-    read_number,
     write_number,
 )
 from corral.zookeeper.storage.recovery import recover
@@ -38,6 +41,7 @@ from corral.zookeeper.storage.replay import apply_entry
 from corral.zookeeper.storage.snapshot import SnapshotEncoder
 from corral.zookeeper.storage.snapshot_file import write_snapshot
 from corral.zookeeper.storage.txnlog import truncate
+from corral.zookeeper.storage.txnlog.directory import remove_log
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -46,8 +50,6 @@ if TYPE_CHECKING:
     from corral.zookeeper.server.database import Database
     from corral.zookeeper.tree.datatree import DataTree
 
-EPOCH_MAX: Final = 0x7FFFFFFF
-"""The largest number that fits into the file and the zxid."""
 _COUNTER: Final = 0xFFFFFFFF
 _READ_AT_ONCE: Final = 1000
 """Transactions read from the log in one go, which takes a few milliseconds."""
@@ -85,6 +87,20 @@ class History:
         """A TRUNC or SNAP that has not ended. If it lacked file descriptors, :meth:`settle` repeats it."""
         self._base_zxid = -1
         """The tree's zxid when it was recovered or came from a leader. The log may begin only after it."""
+        self.integrity = Integrity(database, filesystem)
+        self.lineage = Lineage()
+
+    def open(self, loop: asyncio.AbstractEventLoop, is_only_voter: Callable[[], bool]) -> None:
+        """Open the database, and find out whether it is complete. Raises StorageError."""
+        self.database.open(loop, lambda read: self.integrity.recover(read, is_only_voter))
+        self.database.txn_log.grown = self.integrity.record.note_log
+        path = self.database.snapshot_directory / LINEAGE
+        try:
+            self.lineage = Lineage.decode(path.read_bytes()) if path.exists() else Lineage()
+        except OSError as error:
+            raise DiskError("read the file", error, path) from error
+        except ValueError as error:
+            log.warning("%s: %s; the next leader replaces it", path, error)
 
     def __repr__(self) -> str:
         return f"<History up to {self.last_zxid:#x}, epochs {self.accepted_epoch} and {self.current_epoch}>"
@@ -104,7 +120,7 @@ class History:
     @property
     def accepted_epoch(self) -> int:
         """The newest epoch that this member has promised to follow."""
-        return self._read_epoch(self.epoch_file)
+        return max(self._read_epoch(self.epoch_file), self.last_zxid >> 32)
 
     @property
     def epoch_file(self) -> Path:
@@ -114,25 +130,40 @@ class History:
     @property
     def current_epoch(self) -> int:
         """The newest epoch whose leader's history this member has taken over."""
+        if self.integrity.standing is Standing.INCOMPLETE:
+            # The file may name an epoch whose history is lost.
+            return self.last_zxid >> 32
         return self._read_epoch(self.database.snapshot_directory / CURRENT_EPOCH)
 
     def _read_epoch(self, path: Path) -> int:
-        epoch = read_number(path)
-        if epoch is None:
-            return self.last_zxid >> 32
-        if not 0 <= epoch <= EPOCH_MAX:
-            raise StorageError(f"{epoch} is not a valid epoch", path)
-        return epoch
+        epoch = read_epoch(path)
+        return self.last_zxid >> 32 if epoch is None else epoch
+
+    def next_lineage(self, epoch: int) -> Lineage:
+        """The lineage with which this member would lead ``epoch``."""
+        machine, last = self.database.machine, self.lineage.last_transaction(self.last_zxid)
+        start = EpochStart(epoch, machine.chance.getrandbits(64), machine.clock.wall_ms(), last)
+        return self.lineage.continued(max(self.current_epoch, self.last_zxid >> 32), start)
+
+    def adopt(self, lineage: Lineage) -> None:
+        """Write a leader's lineage. This member must have nothing that the leader lacks."""
+        if lineage != self.lineage:
+            replace_file(self.database.snapshot_directory / LINEAGE, lineage.encode(), self.filesystem)
+            self.lineage = lineage
 
     def promise(self, epoch: int) -> PromiseOnDisk:
         """Write ``acceptedEpoch``."""
         write_number(self.epoch_file, epoch, self.filesystem)
+        if self.integrity.standing is Standing.NEW:
+            # A founder has lost nothing. If this term fails, the same quorum must be able to try again.
+            self.integrity.mark_complete()
         return PromiseOnDisk(epoch)
 
     def enter(self, epoch: int, history: HistoryOnDisk) -> EpochOnDisk:
         """Write ``currentEpoch``. The history of that epoch's leader must be on disk."""
         assert history.zxid <= self.last_zxid
         write_number(self.database.snapshot_directory / CURRENT_EPOCH, epoch, self.filesystem)
+        self.integrity.mark_complete()
         return EpochOnDisk(epoch)
 
     # Growing
@@ -223,6 +254,7 @@ class History:
 
     def _cut(self, zxid: int) -> None:
         self.database.txn_log.close()
+        self.integrity.record.allow_cut(zxid)
         # A newer snapshot would bring everything back (ZOOKEEPER-4837).
         self._remove_snapshots_after(zxid)
         if list_logs(self.database.log_directory):
@@ -243,6 +275,7 @@ class History:
                 f"cut back to zxid {zxid:#x}, the logs lead to {recovered.tree.last_zxid:#x}",
                 self.database.log_directory,
             )
+        self.integrity.record.note_files()
         self._install(recovered.tree)
 
     def can_be_cut(self, zxid: int) -> bool:
@@ -275,12 +308,25 @@ class History:
             digests=storage.digest_enabled,
             last_zxid_section=storage.serialize_last_processed_zxid_enabled,
         )
+        # The files of an incomplete member may be of another history, with the same zxids.
+        keeps_files = self.integrity.standing is not Standing.INCOMPLETE
+        logs = list_logs(self.database.log_directory)
+        self.integrity.record.allow_cut(zxid if keeps_files else 0)
         # Transactions that only this member has must never be replayed onto the new tree, so they are removed first.
         # A newer snapshot may stay until then, because it contains all that this member had.
-        if any(each.zxid > zxid for each in list_logs(self.database.log_directory)) or self._logs_go_beyond(zxid):
+        if not keeps_files:
+            for each in reversed(logs):
+                remove_log(each.path, self.filesystem)
+        elif any(each.zxid > zxid for each in logs) or self._logs_go_beyond(zxid):
             truncate(self.database.log_directory, zxid, self.filesystem)
-        write_snapshot(self.database.snapshot_directory, encoder, storage.snapshot_compression or "", self.filesystem)
+        compression = storage.snapshot_compression or ""
+        write_snapshot(self.database.snapshot_directory, encoder, compression, self.filesystem)
         self._remove_snapshots_after(zxid)
+        if not keeps_files:
+            for snapshot in list_snapshots(self.database.snapshot_directory):
+                if (snapshot.zxid, snapshot.compression) != (zxid, compression):
+                    remove_if_present(snapshot.path, self.filesystem)
+        self.integrity.record.note_files(zxid)
         self._install(tree)
 
     def _logs_go_beyond(self, zxid: int) -> bool:

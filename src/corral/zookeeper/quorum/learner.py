@@ -18,6 +18,8 @@ from corral.jute.ops import RECONFIG
 from corral.jute.primitives import JuteError
 from corral.system.backoff import Backoff
 from corral.system.native import NATIVE
+from corral.zookeeper.quorum.divergence import Divergence
+from corral.zookeeper.quorum.election.vote import Standing
 from corral.zookeeper.quorum.ensemble import parse_ensemble
 from corral.zookeeper.quorum.history import apply
 from corral.zookeeper.quorum.leader.reconfiguration import is_reconfiguration, read_reconfiguration
@@ -32,9 +34,11 @@ from corral.zookeeper.quorum.packets import (
     NEW_LEADER,
     PROPOSAL,
     PROTOCOL_VERSION,
+    WANTS_SNAPSHOT,
     LearnerInfo,
     Packet,
     PacketType,
+    decode_leader_info,
     pack,
     pack_bare,
     packet_max_bytes,
@@ -189,14 +193,24 @@ class Learning:
         history, stream = self.history, self._stream
         stream.limit(packet_max_bytes(self.config))
         kind = PacketType.OBSERVER_INFO if self._is_observer else PacketType.FOLLOWER_INFO
-        info = LearnerInfo(self.me, PROTOCOL_VERSION, self._config_version)
+        counts = self._elector.election.counts
+        info = LearnerInfo(self.me, PROTOCOL_VERSION, self._config_version, history.current_epoch, counts)
         accepted = history.accepted_epoch
         stream.write(pack(kind, accepted << 32, info.encode()))
         packet = await stream.read()
         if packet.type != PacketType.LEADER_INFO:
             raise JuteError(f"the leader's first packet is {packet!r}")
         self.epoch = epoch = packet.zxid >> 32
-        if epoch < history.current_epoch:
+        lineage = decode_leader_info(packet.data)
+        divergence = Divergence(history, lineage)
+        # Corral's leader answers a member of a later epoch only after a quorum has confirmed that it still leads. That
+        # quorum has forgotten the later epoch.
+        is_overruled = lineage is not None and epoch < history.current_epoch
+        if is_overruled or divergence.has_forked or not counts:
+            history.integrity.mark_incomplete()
+        if is_overruled:
+            accepted = history.promise(epoch).epoch
+        elif epoch < history.current_epoch:
             # This leader will lead for long, and refuse again. Do not ask it at once.
             await asyncio.sleep(self.config.tick_time_ms / 1000)
         if epoch < accepted:
@@ -206,19 +220,27 @@ class Learning:
         told = history.current_epoch if epoch > accepted else -1
         if epoch > accepted:
             history.promise(epoch)
-        stream.write(pack(PacketType.ACK_EPOCH, history.last_zxid, told.to_bytes(4, "big", signed=True)))
-        base = await self._take_base(await stream.read())
+        data = told.to_bytes(4, "big", signed=True)
+        needs_tree = lineage is not None and history.integrity.standing is Standing.INCOMPLETE and history.last_zxid > 0
+        stream.write(pack(PacketType.ACK_EPOCH, history.last_zxid, data + WANTS_SNAPSHOT if needs_tree else data))
+        base = await self._take_base(await stream.read(), divergence)
+        if lineage is not None:
+            history.adopt(lineage)
         return await self._take_history(base)
 
-    async def _take_base(self, packet: Packet) -> HistoryOnDisk:
+    async def _take_base(self, packet: Packet, divergence: Divergence) -> HistoryOnDisk:
         """Go back to the last transaction that the leader has as well, or take over its whole tree."""
         match packet.type:
             case PacketType.DIFF:
                 return await self.history.append(())
             case PacketType.TRUNC:
                 if not self.history.can_be_cut(packet.zxid):
+                    if divergence.is_known:
+                        # At the next attempt this server asks for the whole tree.
+                        self.history.integrity.mark_incomplete()
                     raise JuteError(f"cannot cut the log back to zxid {packet.zxid:#x}, which it never had")
                 log.warning("cutting the log back to zxid %#x, as the leader says", packet.zxid)
+                divergence.set_aside(packet.zxid)
                 return await self.history.cut(packet.zxid)
             case PacketType.SNAP:
                 collected = SnapshotStream()
@@ -230,6 +252,7 @@ class Learning:
                     tree = collected.tree(packet.zxid, self.history.owner_rules, digests=digests)
                 except SnapshotError as error:
                     raise JuteError(f"the leader has sent a damaged tree: {error}") from None
+                divergence.set_aside(packet.zxid)
                 return await self.history.replace(tree, packet.zxid)
             case _:
                 raise JuteError(f"the leader has sent {packet!r} instead of its history")

@@ -12,6 +12,7 @@ from corral.zookeeper.quorum.election.vote import Role
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
+    from corral.zookeeper.quorum.election.algorithm import Election
     from corral.zookeeper.quorum.ensemble import Ensemble
     from corral.zookeeper.quorum.history import History
     from corral.zookeeper.quorum.leader.broadcast import Broadcast
@@ -44,6 +45,24 @@ def configuration_text(me: int, quorum: QuorumConfig, ensemble: Ensemble) -> str
         "peerType": 0 if me in ensemble.voters else 1,
     }
     return "".join(f"{key}={value}\n" for key, value in lines.items()) + f"membership: \n{ensemble.to_text()}"
+
+
+def waiting_text(election: Election, command: str) -> str:
+    """For which voters an election waits; empty if for none. ``command`` accepts this member's loss."""
+    if election.role is not Role.LOOKING or not (awaited := election.awaited):
+        return ""
+    text = f"Waiting for {_servers(awaited)}"
+    incomplete = election.roll_call.incomplete() & election.voters
+    if not incomplete:
+        return f"{text}, until a quorum runs."
+    text += f", because {_servers(incomplete)} may have lost acknowledged writes."
+    if election.me not in incomplete:
+        return text
+    return f"{text} To go on with the best data of a quorum, run `{command}` on server {election.me}."
+
+
+def _servers(sids: set[int]) -> str:
+    return f"server{'s' if len(sids) > 1 else ''} {', '.join(map(str, sorted(sids)))}"
 
 
 def proposals_text(broadcast: Broadcast) -> str:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.jute.primitives import JuteError, encode_text
 from corral.system.native import NATIVE
+from corral.zookeeper.quorum.lineage import Lineage
 from corral.zookeeper.tree.acl import IDENTITIES_MAX, IDENTITIES_MAX_BYTES
 
 if TYPE_CHECKING:
@@ -23,6 +24,11 @@ PROTOCOL_VERSION: Final = 0x10000
 _HEAD: Final = struct.Struct(">iqi")
 _INT: Final = struct.Struct(">i")
 _LEARNER_INFO: Final = struct.Struct(">qiq")
+EXTENSION: Final = b"corral"
+"""Stands before what Corral adds to the data of LEARNERINFO, LEADERINFO and ACKEPOCH. Apache's servers skip it."""
+WANTS_SNAPSHOT: Final = EXTENSION + b":snap"
+"""Follows the epoch in an ACKEPOCH."""
+_LEARNER_EXTENSION: Final = struct.Struct(">6si?")
 _REQUEST: Final = struct.Struct(">qii")
 _REQUEST_HEAD: Final = struct.Struct(">iqiqii")
 """The head of a packet, and the head of the request in its data."""
@@ -312,9 +318,16 @@ class LearnerInfo(NamedTuple):
     server_id: int
     protocol_version: int
     config_version: int
+    current_epoch: int | None = None
+    """None from a learner that does not know Corral's extensions."""
+    counts: bool = True
+    """False if it may have lost data, and the leader needs a quorum without it."""
 
     def encode(self) -> bytes:
-        return _LEARNER_INFO.pack(*self)
+        data = _LEARNER_INFO.pack(self.server_id, self.protocol_version, self.config_version)
+        if self.current_epoch is None:
+            return data
+        return data + _LEARNER_EXTENSION.pack(EXTENSION, self.current_epoch, self.counts)
 
 
 def decode_learner_info(data: bytes | None) -> LearnerInfo:
@@ -323,7 +336,25 @@ def decode_learner_info(data: bytes | None) -> LearnerInfo:
         raise JuteError("the learner has not sent its id")
     padded = data[:20] if len(data) >= 20 else data + bytes(20 - len(data))
     server_id, version, config_version = _LEARNER_INFO.unpack(padded)
+    rest = data[_LEARNER_INFO.size :]
+    if rest.startswith(EXTENSION) and len(rest) >= _LEARNER_EXTENSION.size:
+        return LearnerInfo(server_id, version, config_version, *_LEARNER_EXTENSION.unpack_from(rest)[1:])
     return LearnerInfo(server_id, version if len(data) >= 12 else 1, config_version if len(data) >= 20 else 0)
+
+
+def encode_leader_info(lineage: Lineage | None) -> bytes:
+    """The data of a LEADERINFO."""
+    return _INT.pack(PROTOCOL_VERSION) + (b"" if lineage is None else EXTENSION + lineage.encode())
+
+
+def decode_leader_info(data: bytes | None) -> Lineage | None:
+    """The leader's lineage, if it has sent one. Raises JuteError."""
+    if data is None or not data.startswith(EXTENSION, _INT.size):
+        return None
+    try:
+        return Lineage.decode(data[_INT.size + len(EXTENSION) :])
+    except ValueError as error:
+        raise JuteError(str(error)) from None
 
 
 def decode_request(data: bytes | None) -> tuple[int, int, int, bytes]:

@@ -3,24 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import logging
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from corral.system.disk.open_files import ADVICE
-from corral.system.errors import StorageError, is_shortage
+from corral.system.errors import DiskError, StorageError, is_shortage
 from corral.system.host import Machine
 from corral.system.net.listeners import ANY_ADDRESSES
 from corral.zookeeper.quorum.configuration_files import ConfigurationFiles
 from corral.zookeeper.quorum.election.elector import Elector
-from corral.zookeeper.quorum.election.vote import Role
+from corral.zookeeper.quorum.election.vote import Role, Standing
 from corral.zookeeper.quorum.ensemble import Ensemble
 from corral.zookeeper.quorum.history import History
 from corral.zookeeper.quorum.leader.term import Leader
 from corral.zookeeper.quorum.learner import Learning
 from corral.zookeeper.quorum.member_security import MemberSecurity
 from corral.zookeeper.quorum.member_server import MemberContext
-from corral.zookeeper.quorum.monitoring import member_facts
+from corral.zookeeper.quorum.monitoring import member_facts, waiting_text
 from corral.zookeeper.quorum.read_only import GRACE_MIN_MS, ReadOnlyServer
 from corral.zookeeper.server.database import Database
 from corral.zookeeper.server.network.client_port import ClientPort
@@ -41,6 +42,9 @@ log = logging.getLogger(__name__)
 
 _PAUSE_MAX_S: Final = 0.05
 """The longest pause after a term in which this member did not serve clients."""
+_WAITING_POLL_S: Final = 0.5
+_FIRST_WARNING_POLLS: Final = 8
+_WARNING_INTERVAL_POLLS: Final = 60
 
 
 class Peer:
@@ -58,10 +62,12 @@ class Peer:
         security: MemberSecurity | None = None,
         client_port: ClientPort | None = None,
         votes_without_history: bool = True,
+        founding_s: float | None = None,
     ) -> None:
         """``security`` and ``client_port`` replace the member's own ports.
 
-        Without ``votes_without_history``, a member that has no data only joins a leader that others have elected.
+        Without ``votes_without_history``, a member that has no data knows that its ensemble is not new.
+        ``founding_s`` is how long an empty quorum waits for the other voters; by default one tick.
         """
         self.me = me
         self._votes_without_history = votes_without_history
@@ -96,8 +102,10 @@ class Peer:
             security=security or MemberSecurity(config.quorum, config.quorum_tls, machine),
             hello_timeout_s=(sync_limit * config.tick_time_ms if hello_timeout_ms < 0 else hello_timeout_ms) / 1000,
         )
+        self.elector.election.founding_s = config.tick_time_ms / 1000 if founding_s is None else founding_s
         self.elector.moved = self._members_changed
         self.client_port = client_port or ClientPort(config, machine)
+        self.client_port.words.waiting = lambda: self.waiting if self.elector.election.roll_call.incomplete() else ""
         self._chance = machine.chance
         self.term: Leader | Learning | None = None
         self.read_only: ReadOnlyServer | None = None
@@ -146,7 +154,9 @@ class Peer:
         try:
             # Take the client port first: a second server on it must not touch the data of the first.
             await self.client_port.open()
-            self._database.open(loop)
+            self.history.open(loop, self._is_only_voter)
+            if self.history.integrity.standing is Standing.NEW and not self._votes_without_history:
+                self.history.integrity.mark_incomplete()
             self.is_open = True
             if self._files is not None:
                 self._remember(self._files)
@@ -158,6 +168,15 @@ class Peer:
         self._note_for_audit("serverStart", "success")
         self._runner = loop.create_task(self._run(), name=f"corral-peer-{self.me}")
         self._runner.add_done_callback(self._runner_over)
+
+    def _is_only_voter(self) -> bool:
+        recorded = None if self._files is None else self._files.recall()
+        return (recorded or self.ensemble).voters == {self.me}
+
+    @property
+    def waiting(self) -> str:
+        """For which voters this member waits, and why; empty if it does not."""
+        return waiting_text(self.elector.election, self.history.integrity.command) if self.is_open else ""
 
     async def _open_admin_ports(self) -> None:
         admin = self.config.admin
@@ -267,6 +286,9 @@ class Peer:
             try:
                 await self._run_term()
             except StorageError as error:
+                if not isinstance(error, DiskError):
+                    # The next start may not read the damaged file. The member must get a whole tree all the same.
+                    self.history.integrity.mark_incomplete()
                 if not is_shortage(error):
                     raise
                 log.warning("server %d looks for a leader again: %s; %s", self.me, error, ADVICE)
@@ -298,27 +320,50 @@ class Peer:
         began_ms = self._clock.monotonic_ms()
         self._unserved_since_ms = began_ms
         self._stats.count("looking_count")
-        reading: asyncio.Task[None] | None = None
+        loop, history = asyncio.get_running_loop(), self.history
+        tasks = [loop.create_task(self._watch_election(), name="corral-waiting")]
         if self.config.read_only_mode_enabled:
-            reading = asyncio.get_running_loop().create_task(self._serve_read_only(), name="corral-read-only")
+            tasks.append(loop.create_task(self._serve_read_only(), name="corral-read-only"))
         try:
-            epoch = self.history.current_epoch
-            # A vote with zxid -1 is not counted (ZOOKEEPER-261).
-            zxid = self.history.last_zxid if epoch or self._votes_without_history else -1
-            elected = await self.elector.elect(zxid, epoch)
+            elected = await self.elector.elect(history.last_zxid, history.current_epoch, history.integrity.standing)
         finally:
-            if reading is not None:
-                reading.cancel()
-                await asyncio.wait([reading])
-                if not reading.cancelled():
-                    reading.result()
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+            for task in tasks:
+                if not task.cancelled():
+                    task.result()
+        election = self.elector.election
+        if election.roll_call.standing is Standing.INCOMPLETE:
+            history.integrity.mark_incomplete()
+            if elected.role is Role.LEADING:
+                log.error("server %d has the best history, but has lost data: writes may be missing", self.me)
         if elected.role is not Role.OBSERVING:
             self._stats.note("election_time", self._clock.monotonic_ms() - began_ms)
         return elected
 
+    async def _watch_election(self) -> None:
+        """Until cancelled, log for whom this member waits, and notice if the operator accepts the loss."""
+        integrity = self.history.integrity
+        for polls in itertools.count(1):
+            await asyncio.sleep(_WAITING_POLL_S)
+            roll_call = self.elector.election.roll_call
+            if roll_call.standing is Standing.INCOMPLETE:
+                try:
+                    integrity.mark_incomplete()
+                except StorageError as error:
+                    log.warning("%s", error)
+                if integrity.accepts_loss and not roll_call.accepts_loss:
+                    log.warning("server %d votes without waiting for all voters: the loss is accepted", self.me)
+                    self.elector.accept_loss()
+            if polls % _WARNING_INTERVAL_POLLS == _FIRST_WARNING_POLLS and (waiting := self.waiting):
+                log.warning("server %d has no leader. %s", self.me, waiting)
+
     async def _serve_read_only(self) -> None:
         """After some time without a leader, serve clients that only read until cancelled."""
         await asyncio.sleep(max(GRACE_MIN_MS, self.config.tick_time_ms) / 1000)
+        if self.history.integrity.standing is Standing.INCOMPLETE:
+            return
         server = ReadOnlyServer(self.config, self._database, self._context())
         await server.start()
         log.warning("server %d finds no leader: it serves only clients that read", self.me)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from corral.jute.owner import OwnerRules
@@ -41,6 +42,9 @@ if TYPE_CHECKING:
     from corral.zookeeper.server.stats import ServerStats
     from corral.zookeeper.storage.txnlog import Batch
     from corral.zookeeper.tree.datatree import DataTree
+
+    RecoveryGuard = Callable[[Callable[[], Recovered]], Recovered]
+    """Runs the recovery while the directories are locked, and may repair them."""
 
 log = logging.getLogger(__name__)
 
@@ -92,9 +96,9 @@ class Database:
 
     # Opening
 
-    def open(self, loop: asyncio.AbstractEventLoop) -> None:
+    def open(self, loop: asyncio.AbstractEventLoop, guard: RecoveryGuard = lambda read: read()) -> None:
         """Recover the data, or begin a new database. Raises StorageError; call :meth:`close` then, too."""
-        recovered = self._recover()
+        recovered = self._recover(guard)
         tree = self.tree = recovered.tree
         tree.keeps_digest = False
         log.info(
@@ -142,7 +146,7 @@ class Database:
             tree, self.snapshot_directory, self.config.storage, self._loop, self.stats, self.machine
         )
 
-    def _recover(self) -> Recovered:
+    def _recover(self, guard: RecoveryGuard) -> Recovered:
         config = self.config
         self._make_directories()
         directories = [self.snapshot_directory]
@@ -155,7 +159,8 @@ class Database:
                 log.warning("%s is ignored: its name is neither that of a log nor that of a snapshot", path)
         check_layout(self.snapshot_directory, self.log_directory)
         rules = OwnerRules(config.tree.extended_types_enabled, config.tree.emulate_353_ttl_nodes)
-        recovered = recover(
+        read = partial(
+            recover,
             self.snapshot_directory,
             self.log_directory,
             rules,
@@ -163,6 +168,7 @@ class Database:
             trust_empty=config.storage.snapshot_trust_empty,
             filesystem=self._filesystem,
         )
+        recovered = guard(read)
         marker = config.data_log_dir / INITIALIZE
         if recovered.is_new and not config.storage.db_autocreate and not marker.exists():
             raise StorageError(

@@ -25,7 +25,7 @@ from corral.zookeeper.server.quota_metrics import quota_figures
 from corral.zookeeper.storage.files import list_logs, list_snapshots
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from corral.zookeeper.server.config import ServerConfig
     from corral.zookeeper.server.connection import Connection
@@ -61,6 +61,8 @@ class FourLetterWords:
         self._server = server
         self.leader: Server | None = None
         """The server of a leader that takes no clients, which is the setting ``leaderServes=no``."""
+        self.waiting: Callable[[], str] = lambda: ""
+        """Says for which voters a member waits after a loss of data."""
         self.trace_mask = DEFAULT_TRACE_MASK
 
     @property
@@ -91,6 +93,8 @@ class FourLetterWords:
                 if name == "srvr" and self.leader is not None and self.leader.serving:
                     # Without this line `corral status` and zkServer.sh would take it for a member without a quorum.
                     return f"{_NOT_SERVING}Mode: {self.leader.mode}\n"
+                if name == "srvr" and (waiting := self.waiting()):
+                    return f"{_NOT_SERVING}Election: {waiting}\n"
                 return _NOT_SERVING.rstrip() if name == "hash" else _NOT_SERVING
             self.server.settle_figures()
         return spec.answer(self, argument)

@@ -5,6 +5,11 @@
     dataDir/version-2/snapshot.<zxid>[.gz|.snappy]
     dataDir/version-2/currentEpoch, acceptedEpoch
     dataDir/version-2/members                    the latest members of the ensemble (Corral's own)
+    dataDir/version-2/lineage                    the ids of the epochs (Corral's own, as are the next four)
+    dataDir/version-2/extent.<zxid>.<zxid>.<n>   empty: the snapshot and the log of n bytes that must exist
+    dataDir/version-2/incomplete                 empty marker: the member may lack what it has acknowledged
+    dataDir/version-2/accept-loss                empty marker: it may vote all the same
+    dataDir/set-aside/, dataLogDir/set-aside/    data that the member has given up
     dataLogDir/initialize                        empty marker: an empty database is expected
     dataLogDir/version-2/log.<zxid>              zxid of the first record
 
@@ -29,6 +34,11 @@ INITIALIZE: Final = "initialize"
 CURRENT_EPOCH: Final = "currentEpoch"
 ACCEPTED_EPOCH: Final = "acceptedEpoch"
 MEMBERS: Final = "members"
+LINEAGE: Final = "lineage"
+EXTENT: Final = "extent"
+INCOMPLETE: Final = "incomplete"
+ACCEPT_LOSS: Final = "accept-loss"
+SET_ASIDE: Final = "set-aside"
 
 _ZXID = "[0-9a-f]{1,16}"
 _LOG_NAME = re.compile(rf"log\.({_ZXID})")
@@ -79,12 +89,12 @@ def parse_snapshot(path: Path) -> SnapshotFile | None:
 
 def list_logs(directory: Path) -> list[LogFile]:
     """The transaction logs of a ``version-2`` directory, oldest first; other files are ignored."""
-    return sorted(log for path in _entries(directory) if (log := parse_log(path)) is not None)
+    return sorted(log for path in list_entries(directory) if (log := parse_log(path)) is not None)
 
 
 def list_snapshots(directory: Path) -> list[SnapshotFile]:
     """The snapshots of a ``version-2`` directory, oldest first; other files are ignored."""
-    return sorted(snapshot for path in _entries(directory) if (snapshot := parse_snapshot(path)) is not None)
+    return sorted(snapshot for path in list_entries(directory) if (snapshot := parse_snapshot(path)) is not None)
 
 
 def list_lookalikes(directory: Path) -> list[Path]:
@@ -95,7 +105,7 @@ def list_lookalikes(directory: Path) -> list[Path]:
     """
     return sorted(
         path
-        for path in _entries(directory)
+        for path in list_entries(directory)
         if path.name.startswith(("log.", "snapshot."))
         and not path.name.endswith(".tmp")
         and parse_log(path) is None
@@ -105,7 +115,7 @@ def list_lookalikes(directory: Path) -> list[Path]:
 
 def list_unfinished(directory: Path) -> list[Path]:
     """Files that a server of ours or Apache's was writing under a temporary name when it was killed."""
-    return sorted(path for path in _entries(directory) if path.name.endswith(".tmp") and path.is_file())
+    return sorted(path for path in list_entries(directory) if path.name.endswith(".tmp") and path.is_file())
 
 
 def check_layout(snapshot_directory: Path, log_directory: Path) -> None:
@@ -148,7 +158,8 @@ def write_number(path: Path, number: int, filesystem: FileSystem = REAL) -> None
     replace_file(path, str(number).encode("ascii"), filesystem)
 
 
-def _entries(directory: Path) -> Iterator[Path]:
+def list_entries(directory: Path) -> Iterator[Path]:
+    """All that is in a directory, which may be missing. Raises DiskError."""
     try:
         yield from directory.iterdir()
     except FileNotFoundError:

@@ -7,6 +7,7 @@ ensemble received the whole tree, only its snapshot has that state.
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import struct
 import time
@@ -17,7 +18,7 @@ from corral.jute.ops import ERROR
 from corral.jute.primitives import hex64
 from corral.system.disk.filesystem import REAL, FileSystem
 from corral.system.errors import StorageError
-from corral.zookeeper.storage.errors import LogGapError
+from corral.zookeeper.storage.errors import CorruptLogError, LogGapError
 from corral.zookeeper.storage.files import SnapshotFile, list_logs, list_snapshots
 from corral.zookeeper.storage.replay import apply_entry, digest_of
 from corral.zookeeper.storage.snapshot import SnapshotError
@@ -160,3 +161,37 @@ def _end_orphans(tree: DataTree) -> None:
     for session_id in [session_id for session_id in tree.ephemerals if session_id not in tree.sessions]:
         log.warning("ephemeral znodes of the closed session %s are removed", hex64(session_id))
         tree.drop_ephemerals(session_id)
+
+
+def salvage(snapshot_directory: Path, log_directory: Path, owner_rules: OwnerRules, base_zxid: int) -> DataTree:
+    """The latest state that damaged files still lead to. It changes no file. Raises DiskError.
+
+    ``base_zxid`` is that of a snapshot that no log leads to, or 0.
+    """
+    tree, is_verified = _replay_readable(snapshot_directory, log_directory, owner_rules, base_zxid, crosses_epochs=True)
+    if not is_verified:
+        # Zxids do not show a gap between two epochs.
+        tree, _ = _replay_readable(snapshot_directory, log_directory, owner_rules, base_zxid, crosses_epochs=False)
+    tree.rebuild_quotas()
+    _end_orphans(tree)
+    return tree
+
+
+def _replay_readable(
+    snapshot_directory: Path, log_directory: Path, owner_rules: OwnerRules, base_zxid: int, *, crosses_epochs: bool
+) -> tuple[DataTree, bool]:
+    """The tree before the first damage, and whether the digest in the log confirms it."""
+    tree = DataTree(owner_rules)
+    for snapshot in reversed(list_snapshots(snapshot_directory)):
+        with contextlib.suppress(SnapshotError):
+            tree = load_snapshot(snapshot, owner_rules, digests=True)
+            break
+    tree.keeps_digest, tree.notes_changes = True, False
+    is_verified = True
+    with contextlib.suppress(CorruptLogError, LogGapError, struct.error, ValueError, IndexError):
+        for zxid, entry in read_from(log_directory, tree.last_zxid):
+            if zxid > tree.last_zxid + 1 and (tree.last_zxid < base_zxid < zxid or not crosses_epochs):
+                break
+            if apply_entry(tree, zxid, entry)[2] != ERROR:
+                is_verified = digest_of(entry) == tree.digest
+    return tree, is_verified

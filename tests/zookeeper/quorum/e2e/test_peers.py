@@ -241,10 +241,10 @@ def test_without_a_quorum_nobody_serves(tmp_path: Path) -> None:
             await them.start(2)
             async with client(them.hosts(1, 2)) as zk:
                 await zk.create("/a")
-                await them.stop(await them.leader())
+                await them.stop(leader := await them.leader())
                 with pytest.raises(corral.ConnectionLoss):
                     await corral.connect(them.hosts(), connect_timeout=0.5).start()
-                await them.start(3)
+                await them.start(leader)
                 await zk.persist(lambda: zk.set("/a", b"two again"))
 
     asyncio.run(main())

@@ -49,7 +49,7 @@ def test_first_start_of_five_one_by_one(tmp_path: Path) -> None:
         async with members(tmp_path, 5) as them:
             await them.start(1)
             await them.start(2)
-            while them.peers[1].elector.election.vote.leader != 2:
+            while them.peers[1].elector.election.awaited != {3, 4, 5}:
                 await asyncio.sleep(0.005)
             assert roles(them) == {Role.LOOKING}
             await them.start(3)
@@ -113,7 +113,7 @@ def test_vote_of_an_older_round_is_answered_and_not_counted(tmp_path: Path) -> N
                 await them.start(1)
                 election = them.peers[1].elector.election
                 first = await answers.get()
-                assert first.vote == election.vote == Vote(1, 0, 1, 0)
+                assert (first.vote.leader, election.vote) == (1, Vote(1, 0, 1, 0))
                 links.send(1, Notification(Role.LOOKING, Vote(1, 0, 0, 0)).encode())
                 answered = await answers.get()
                 assert answered.vote.round == 1
@@ -142,6 +142,10 @@ def test_majority_in_a_majority_of_groups(tmp_path: Path) -> None:
             grouped(them, {1: {1, 2, 3}, 2: {4, 5, 6}, 3: {7, 8, 9}})
             await them.start(1, 2, 4, 5)
             assert await led_by(them) == dict.fromkeys((1, 2, 4, 5), 5)
+            # A member without data would wait for all nine.
+            await them.start(6, 7, 8)
+            await led_by(them)
+            await them.stop(6, 7, 8)
             async with client(them.hosts(1, 4)) as zk:
                 await zk.create("/by-four")
                 await them.stop(2)

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from corral.zookeeper.quorum.election.vote import NOBODY, Notification, Role, Vote
+from corral.zookeeper.quorum.election.roll_call import RollCall
+from corral.zookeeper.quorum.election.vote import ABSTAINS, NOBODY, Notification, Role, Standing, Vote
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -20,6 +21,8 @@ FINALIZE_S: Final = 0.05
 
 Apache waits four times as long. A better vote that comes later costs another election, but never a transaction: a
 quorum does not follow a leader whose history is behind its own."""
+ROLL_CALL_S: Final = 2.0
+"""A voter that is not complete asks the others at least this often."""
 RESEND_FIRST_S: Final = 0.2
 RESEND_MAX_S: Final = 60.0
 
@@ -99,6 +102,14 @@ class Election:
         """The voters that elected this server, until it begins to serve; otherwise empty."""
         self.history_epochs: dict[int, int] = {}
         """The epoch of each server's history, as it said when it last began to look for a leader."""
+        self.roll_call = RollCall(me, Standing.COMPLETE, (0, 0))
+        self._abstains = False
+        self.founding_s = finalize_s
+        """How long an empty quorum waits for the other voters at first. One with data takes longer to start."""
+        self.has_resigned = False
+        """Whether this server was elected and cannot lead. It answers no voter until it looks again."""
+        self.counts = True
+        """Whether the elected leader may count this server before it has synchronised."""
 
     def __repr__(self) -> str:
         return f"<Election of {self.me}: {self.role.name} round {self.round} {self.vote}>"
@@ -124,12 +135,15 @@ class Election:
         """
         return self.me in self.committed.observers and self.me not in self.voters
 
-    def look(self, zxid: int, epoch: int, now: float) -> list[Output]:
+    def look(self, zxid: int, epoch: int, now: float, standing: Standing = Standing.COMPLETE) -> list[Output]:
         """Begin an election. ``zxid`` is the last one in this server's log, and ``epoch`` its current epoch."""
         self.role = Role.LOOKING
         self._replaces, self._has_served = self._has_served, False
+        self.has_resigned = False
         self.round += 1
         is_voter = not self.observes
+        self.roll_call = RollCall(self.me, standing, (epoch, zxid))
+        self._abstains = is_voter and not self.roll_call.may_vote(self.ensembles)
         self._initial = Vote(
             *((self.me, zxid, self.round, epoch) if is_voter else (NOBODY, NOBODY, self.round, NOBODY))
         )
@@ -157,15 +171,50 @@ class Election:
             if notification.role is Role.LOOKING:
                 self._answer_stranger(sender, now)
         elif self.role is not Role.LOOKING:
-            if notification.role is Role.LOOKING:
+            if notification.role is Role.LOOKING and not self.has_resigned:
                 self._answer(sender, self.vote)
                 self._leave_to(sender, notification.vote)
         else:
+            self.roll_call.hear(sender, notification, self.vote.leader)
             if notification.role is Role.LOOKING and notification.vote.round < self.round:
                 self._reply(sender, self.vote, now)
             if notification.vote.leader in self.voters:
                 self._hear(sender, notification, now)
+            self._review(now)
         return self._take()
+
+    def accept_loss(self, now: float) -> list[Output]:
+        """In this election, do not wait for more than a quorum."""
+        self.roll_call.accepts_loss = True
+        self._review(now)
+        return self._take()
+
+    @property
+    def awaited(self) -> set[int]:
+        """The voters that have not answered, or else those that have a better history than the present candidate."""
+        roll_call = self.roll_call
+        return roll_call.missing(self.ensembles) or roll_call.ahead_of(
+            (self.vote.epoch, self.vote.zxid), self.ensembles
+        )
+
+    def _review(self, now: float) -> None:
+        """Begin or cease to vote, as the roll call allows."""
+        if self.role is not Role.LOOKING or self.observes or self.roll_call.standing is Standing.COMPLETE:
+            return
+        abstains = not self.roll_call.may_vote(self.ensembles)
+        if abstains != self._abstains:
+            self._abstains = abstains
+            self._tell_all(now)
+        self._conclude(now)
+
+    def _may_support(self, vote: Vote) -> bool:
+        """A voter that is not complete supports only the best history of the roll call."""
+        roll_call = self.roll_call
+        if roll_call.standing is Standing.COMPLETE:
+            return True
+        history = roll_call.history if vote.leader == self.me else (vote.epoch, vote.zxid)
+        is_for_it = vote.leader == self.vote.leader
+        return is_for_it and roll_call.may_vote(self.ensembles) and not roll_call.ahead_of(history, self.ensembles)
 
     def _answer_stranger(self, sender: int, now: float) -> None:
         """Answer a server without a vote that looks for a leader."""
@@ -181,9 +230,12 @@ class Election:
 
         At the first start this server waits all the same, because others may be about to start as well.
         """
-        if self.role is Role.LOOKING and self._replaces:
-            self._absent.add(sid)
-            self._conclude(now)
+        if self.role is Role.LOOKING:
+            self.roll_call.answers.pop(sid, None)
+            if self._replaces:
+                self._absent.add(sid)
+                self._conclude(now)
+            self._review(now)
         return self._take()
 
     def tick(self, now: float) -> list[Output]:
@@ -193,6 +245,8 @@ class Election:
                 self._decide(self.vote)
             elif now >= self._resend_at:
                 self._resend_s = min(self._resend_s * 2, self._resend_max_s)
+                if self.roll_call.standing is not Standing.COMPLETE:
+                    self._resend_s = min(self._resend_s, ROLL_CALL_S)
                 self._tell_all(now)
             else:
                 self._plan()
@@ -202,6 +256,7 @@ class Election:
         """The new epoch has begun. Servers that join later must get the same vote from all members."""
         self.vote = self.vote._replace(epoch=epoch)
         self._has_served = True
+        self.roll_call.standing = Standing.COMPLETE
         self._followed_by.clear()
 
     # Incoming notifications
@@ -217,12 +272,19 @@ class Election:
 
     def _hear_looking(self, sender: int, notification: Notification, now: float) -> None:
         vote = notification.vote
-        if self._initial.zxid == -1 or vote.zxid == -1 or vote.round < self.round:
+        if self.roll_call.standing is not Standing.COMPLETE:
+            self._outside.pop(sender, None)
+        if vote.zxid == ABSTAINS and self._votes.pop(sender, None) is not None:
+            self._conclude(now)
+        if ABSTAINS in (self._initial.zxid, vote.zxid) or vote.round < self.round:
+            return
+        if vote.leader == self.me and (vote.epoch, vote.zxid) > self.roll_call.history:
+            # The vote is for data that this server has lost since. Only a new round makes the others drop it.
+            self._enter_round(vote.round + 1)
+            self._propose(self._initial, now)
             return
         if vote.round > self.round:
-            self.round = vote.round
-            self._votes.clear()
-            self._initial = self._initial._replace(round=self.round)
+            self._enter_round(vote.round)
             self._propose(vote if vote.beats(self._initial, self.committed) else self._initial, now)
         elif vote.beats(self.vote, self.committed):
             self._propose(vote, now)
@@ -234,13 +296,19 @@ class Election:
         self._votes[sender] = notification
         self._conclude(now)
 
+    def _enter_round(self, number: int) -> None:
+        self.round = number
+        self._votes.clear()
+        self._initial = self._initial._replace(round=number)
+
     def _has_looked(self, sid: int) -> bool:
         """Whether another server has sent that it looks for a leader in this round."""
         return sid in self._votes and self._votes[sid].role is Role.LOOKING
 
     def _leave_to(self, sender: int, vote: Vote) -> None:
         """The sender has voted for this server and now looks for another leader, so it will not follow this one."""
-        if sender not in self._followed_by or vote.leader == self.me or vote.round < self.round:
+        is_old = vote.round < self.round and vote.zxid != ABSTAINS
+        if sender not in self._followed_by or vote.leader == self.me or is_old:
             return
         self._followed_by.discard(sender)
         if not self._is_quorum(self._followed_by):
@@ -249,7 +317,10 @@ class Election:
 
     def _hear_settled(self, sender: int, notification: Notification) -> None:
         vote = notification.vote
-        if vote.round == self.round:
+        may_support = self._may_support(vote)
+        if vote.leader == self.me and not may_support:
+            return
+        if vote.round == self.round and may_support:
             self._votes[sender] = notification
             if self._agree(self._votes, notification) and self._leads(self._votes, vote.leader, vote.round):
                 self._decide(vote)
@@ -269,14 +340,17 @@ class Election:
     def _conclude(self, now: float) -> None:
         """Decide if a quorum agrees: at once if all running voters have voted, otherwise after a moment."""
         agreeing = {sid for sid, each in self._votes.items() if each.vote == self.vote}
-        if self.me not in self.voters or not self._is_quorum(agreeing):
+        if self.me not in self.voters or not self._is_quorum(agreeing) or not self._may_support(self.vote):
             # Voters do not tell a server without a vote when they change their votes, so it must wait for the result.
             self._finalize_at = None
         elif agreeing >= self.voters - self._absent:
             self._decide(self.vote)
             return
-        elif self._finalize_at is None:
-            self._finalize_at = now + self._finalize_s
+        else:
+            is_empty = self.roll_call.standing is Standing.NEW and self.vote.zxid == 0
+            is_early = is_empty and self.roll_call.missing(self.ensembles)
+            at = now + (self.founding_s if is_early else self._finalize_s)
+            self._finalize_at = at if self._finalize_at is None else min(at, self._finalize_at)
         self._plan()
 
     # Counting
@@ -310,6 +384,9 @@ class Election:
     # Outgoing notifications
 
     def _decide(self, vote: Vote) -> None:
+        self.founding_s = self._finalize_s
+        self.counts = self._may_support(vote)
+        self._abstains = False
         if vote.leader == self.me:
             self.role = Role.LEADING
             heard = (*self._votes.items(), *self._outside.items())
@@ -324,8 +401,10 @@ class Election:
         self._curious.clear()
 
     def _tell_all(self, now: float) -> None:
+        # Every server that looks for a leader answers a vote of an older round.
+        vote = self.vote._replace(round=0) if self._abstains else self.vote
         for sid in sorted(self.voters - {self.me}):
-            self._answer(sid, self.vote)
+            self._answer(sid, vote)
         self._resend_at = now + self._resend_s
         self._plan()
 
@@ -340,9 +419,18 @@ class Election:
             self._answer(to, vote)
 
     def _answer(self, to: int, vote: Vote) -> None:
+        self._out.append(Send(to, self.notification(vote)))
+
+    def notification(self, vote: Vote) -> Notification:
+        """The message with which this server sends a vote."""
         committed, *pending = self.ensembles
         more = pending[0].to_text() if pending else ""
-        self._out.append(Send(to, Notification(self.role, vote, config=committed.to_text(), pending=more)))
+        if self._abstains:
+            vote = Vote(self.me, ABSTAINS, vote.round, 0)
+        notification = Notification(self.role, vote, config=committed.to_text(), pending=more)
+        if self.roll_call.standing is Standing.COMPLETE:
+            return notification
+        return notification._replace(standing=self.roll_call.standing, history=self.roll_call.history)
 
     def _plan(self) -> None:
         self.deadline = self._resend_at if self._finalize_at is None else min(self._finalize_at, self._resend_at)

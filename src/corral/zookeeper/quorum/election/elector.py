@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from corral.system.host import Machine
 from corral.zookeeper.quorum.election.algorithm import Elected, Election, Send, SupportLost
 from corral.zookeeper.quorum.election.links import ElectionLinks
-from corral.zookeeper.quorum.election.vote import Role, decode_notification
+from corral.zookeeper.quorum.election.vote import Role, Standing, decode_notification
 from corral.zookeeper.quorum.ensemble import parse_ensemble
 from corral.zookeeper.quorum.member_security import MemberSecurity
 from corral.zookeeper.server.config import QuorumConfig
@@ -164,17 +164,21 @@ class Elector:
             else:
                 return
 
-    async def elect(self, zxid: int, epoch: int) -> Elected:
+    async def elect(self, zxid: int, epoch: int, standing: Standing = Standing.COMPLETE) -> Elected:
         """Take part in an election, and return its result."""
         self._elected = self._loop.create_future()
         self.has_lost_support = False
         self._history = (zxid, epoch)
         self.election.announced = None
-        self._look()
+        self._do(self.election.look(zxid, epoch, self._loop.time(), standing))
         return await self._elected
 
+    def accept_loss(self) -> None:
+        """See :meth:`Election.accept_loss`."""
+        self._do(self.election.accept_loss(self._loop.time()))
+
     def _look(self) -> None:
-        self._do(self.election.look(*self._history, self._loop.time()))
+        self._do(self.election.look(*self._history, self._loop.time(), self.election.roll_call.standing))
 
     def _with_known_addresses(self, ensemble: Ensemble) -> Ensemble:
         """Complete a configuration from another server, which may give that server's own address as ``0.0.0.0``."""
@@ -295,6 +299,8 @@ class Elector:
                 log.info(
                     "elected: %s server %d, round %d", output.role.name.lower(), output.vote.leader, output.vote.round
                 )
+                # A voter that comes back empty must not take an old vote for an answer to its roll call.
+                self.links.supersede(self.election.notification(output.vote).encode())
                 self._elected.set_result(output)
         if self._timer is not None:
             self._timer.cancel()

@@ -154,6 +154,10 @@ class ElectionLinks:
         else:
             writer.write(_INT.pack(len(message)) + message)
 
+    def supersede(self, message: bytes) -> None:
+        """Send ``message`` on new connections, instead of the last message for that server."""
+        self._newest = dict.fromkeys(self._newest, message)
+
     def dial(self, to: int) -> None:
         """Connect to a server unless there is a connection already. The server may connect back instead."""
         if to not in self._links and to not in self._dialling and not self._is_closed:

@@ -15,6 +15,11 @@ _HEAD: Final = struct.Struct(">iqqqqii")
 _MESSAGE_VERSION: Final = 2
 _PENDING: Final = b"corral:pending\n"
 """Stands before a proposed configuration. Apache's servers do not read beyond the committed one."""
+_STANDING: Final = b"corral:standing\n"
+"""Stands before the standing and history of a server that is not complete."""
+_STANDING_FIELDS: Final = struct.Struct(">Bqq")
+ABSTAINS: Final = -1
+"""The zxid of a vote that is not counted (ZOOKEEPER-261)."""
 _ROUND_MAX: Final = 1 << 62
 """Far more than there can be elections, and small enough to be counted on."""
 NOBODY: Final = -(1 << 63)
@@ -28,6 +33,17 @@ class Role(IntEnum):
     FOLLOWING = 1
     LEADING = 2
     OBSERVING = 3
+
+
+class Standing(IntEnum):
+    """What a member knows about its own data. The numbers are part of the protocol."""
+
+    COMPLETE = 0
+    """It has all that it has acknowledged and promised."""
+    NEW = 1
+    """It knows of no ensemble. It is empty, or has the data of a single server or a backup."""
+    INCOMPLETE = 2
+    """Its ensemble has run, and it may have lost data."""
 
 
 class Vote(NamedTuple):
@@ -58,13 +74,19 @@ class Notification(NamedTuple):
     config: str = ""
     pending: str = ""
     """A newer, proposed configuration; empty if there is none. Only Corral's servers send it."""
+    standing: Standing = Standing.COMPLETE
+    history: tuple[int, int] = (0, 0)
+    """The sender's own epoch and zxid, if it is not complete."""
 
     def encode(self) -> bytes:
         """The message, without the length in front of it."""
         config = self.config.encode()
         leader, zxid, round_number, epoch = self.vote
         head = _HEAD.pack(self.role, leader, zxid, round_number, epoch, self.version, len(config))
-        return head + config + (_PENDING + self.pending.encode() if self.pending else b"")
+        standing = b""
+        if self.standing is not Standing.COMPLETE:
+            standing = _STANDING + _STANDING_FIELDS.pack(self.standing, *self.history)
+        return head + config + standing + (_PENDING + self.pending.encode() if self.pending else b"")
 
 
 def decode_notification(data: bytes) -> Notification:
@@ -93,5 +115,20 @@ def decode_notification(data: bytes) -> Notification:
     if not 0 <= length <= len(data) - _HEAD.size:
         raise ValueError(f"a notification of {len(data)} bytes with a configuration of {length}")
     config, rest = data[_HEAD.size : _HEAD.size + length], data[_HEAD.size + length :]
+    standing = own_epoch = own_zxid = 0
+    if rest.startswith(_STANDING):
+        end = len(_STANDING) + _STANDING_FIELDS.size
+        if len(rest) < end:
+            raise ValueError("a notification whose standing is cut short")
+        standing, own_epoch, own_zxid = _STANDING_FIELDS.unpack_from(rest, len(_STANDING))
+        rest = rest[end:]
     pending = rest[len(_PENDING) :] if rest.startswith(_PENDING) else b""
-    return Notification(role, vote, version, config.decode("utf-8", "replace"), pending.decode("utf-8", "replace"))
+    return Notification(
+        role,
+        vote,
+        version,
+        config.decode("utf-8", "replace"),
+        pending.decode("utf-8", "replace"),
+        Standing(standing),
+        (own_epoch, own_zxid),
+    )

@@ -28,6 +28,7 @@ class Learner:
         self.info = info
         self.is_observer = is_observer
         self.is_synced = False
+        self.wants_snapshot = False
         self.heard_at_tick = 0
         self.acknowledged = -1
         """The last zxid that is known to be durable in its log."""

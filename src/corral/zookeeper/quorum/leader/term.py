@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.jute.errors import NewConfigNoQuorumError
@@ -19,7 +19,8 @@ from corral.jute.primitives import JuteError
 from corral.system.errors import StorageError
 from corral.system.native import NATIVE
 from corral.system.net.listeners import close_listeners
-from corral.zookeeper.quorum.history import EPOCH_MAX
+from corral.zookeeper.quorum.election.vote import Standing
+from corral.zookeeper.quorum.integrity import EPOCH_MAX
 from corral.zookeeper.quorum.leader.broadcast import Broadcast
 from corral.zookeeper.quorum.leader.confirmation import Confirmation
 from corral.zookeeper.quorum.leader.learner_link import Learner
@@ -38,12 +39,14 @@ from corral.zookeeper.quorum.packets import (
     PROPOSAL,
     PROTOCOL_VERSION,
     REQUEST,
+    WANTS_SNAPSHOT,
     Packet,
     PacketType,
     decode_learner_info,
     decode_request,
     decode_session,
     decode_sessions,
+    encode_leader_info,
     pack,
     pack_committed,
     pack_transactions,
@@ -61,7 +64,8 @@ if TYPE_CHECKING:
     from corral.zookeeper.quorum.election.elector import Elector
     from corral.zookeeper.quorum.ensemble import Ensemble
     from corral.zookeeper.quorum.history import EpochOnDisk, History
-    from corral.zookeeper.quorum.packets import RawPacket
+    from corral.zookeeper.quorum.lineage import Lineage
+    from corral.zookeeper.quorum.packets import LearnerInfo, RawPacket
     from corral.zookeeper.server.config import ServerConfig
     from corral.zookeeper.server.config.membership import PeerAddress
     from corral.zookeeper.server.network.client_port import ClientPort
@@ -71,6 +75,8 @@ _INTRODUCTION_MAX_BYTES: Final = 4096
 _STRANGERS_MAX: Final = 100
 """At most this many connections may have sent nothing yet. Beyond that the oldest is closed: learners introduce
 themselves at once."""
+_STAND_BACK_S: Final = 2.0
+"""A leader that cannot listen waits this long, so that its followers give up and elect another one."""
 _forward: Final[Callable[..., tuple[int, int]] | None] = None if NATIVE is None else NATIVE.forward
 """Submits the writes of learners' clients as long as they are plain; see ``native/zookeeper/requests.c``."""
 
@@ -112,6 +118,12 @@ class Leader:
         self._strangers: dict[PacketStream, None] = {}
         """Connections that have not sent their first packet yet, the oldest first."""
         self._listeners: list[Listener] = []
+        # A salvaged snapshot may hold parts of transactions after its zxid.
+        self._forces_snapshots = config.quorum.forces_snapshots or history.integrity.standing is Standing.INCOMPLETE
+
+    @cached_property
+    def _lineage(self) -> Lineage:
+        return self.history.next_lineage(self._epoch_choice.chosen.result())
 
     @property
     def _init_s(self) -> float:
@@ -150,8 +162,8 @@ class Leader:
                 self._listeners.append(listener)
                 await listener.serve(partial(PacketStream, self._accept), self._elector.security.handshakes)
             except OSError as error:
-                # Do not become the leader again at once.
-                await asyncio.sleep(self._tick_s / 2)
+                self._elector.election.has_resigned = True
+                await asyncio.sleep(_STAND_BACK_S)
                 return f"cannot listen on port {address.quorum_port} of {address.host}: {error.strerror or error}"
         return None
 
@@ -203,6 +215,7 @@ class Leader:
     async def _enter(self) -> EpochOnDisk:
         # The epoch begins with this member's own history, which is in its log already.
         on_disk = await self.history.append(())
+        self.history.adopt(self._lineage)
         return self.history.enter(self.epoch, on_disk)
 
     async def _start_serving(self, entered: EpochOnDisk) -> None:
@@ -265,18 +278,18 @@ class Leader:
         if not self._over.done():
             self._over.set_result(why)
 
-    def _check_promise(self, sid: int, accepted_epoch: int) -> None:
+    def _check_promise(self, info: LearnerInfo, accepted_epoch: int) -> None:
         """End the term if a voter has promised a later epoch, because it could never take part in this one.
 
         It promised that epoch to a leader that no other member followed. The epoch of the next term will be later.
 
         But if it also has the history of a later epoch, a quorum had promised that epoch and has lost its disks since.
         This member would win the next election, and its old data would replace all that was acknowledged meanwhile. So
-        this leader goes on, and the member refuses to follow.
+        this leader goes on, and the member sets its data aside.
         """
-        chosen = self._epoch_choice.chosen
+        chosen, sid = self._epoch_choice.chosen, info.server_id
         if chosen.done() and accepted_epoch > chosen.result():
-            if self._elector.election.history_epochs.get(sid, 0) > chosen.result():
+            if (info.current_epoch or self._elector.election.history_epochs.get(sid, 0)) > chosen.result():
                 return
             self.history.promise(max(accepted_epoch, self.history.accepted_epoch))
             self._give_up(f"server {sid} has promised epoch {accepted_epoch} to another")
@@ -405,23 +418,9 @@ class Leader:
             raise JuteError(f"{learner!r} has promised epoch {first.zxid >> 32}, after which no epoch is left")
         if info.config_version > self._elector.election.committed.version:
             raise JuteError(f"{learner!r} knows newer members, of version {info.config_version:x}")
-        self._epoch_choice.hear(info.server_id, first.zxid >> 32, votes=votes)
-        if votes:
-            self._check_promise(info.server_id, first.zxid >> 32)
-        epoch = await self._epoch_choice.chosen
-        stream.write(pack(PacketType.LEADER_INFO, epoch << 32, PROTOCOL_VERSION.to_bytes(4, "big")))
-        promised = await stream.read()
-        if promised.type != PacketType.ACK_EPOCH or promised.data is None or len(promised.data) < 4:
-            raise JuteError(f"{learner!r} answers {promised!r} to the epoch")
-        current_epoch = int.from_bytes(promised.data[:4], "big", signed=True)
-        # Once a quorum has promised, whatever a learner has beyond the leader was never committed. It is cut off.
-        is_ahead = current_epoch != -1 and (current_epoch, promised.zxid) > self._state
-        if is_ahead and not self._promises.enough.done():
-            raise JuteError(f"{learner!r} has a newer history: epoch {current_epoch}, zxid {promised.zxid:#x}")
-        if votes and current_epoch != -1:
-            self._promises.give(info.server_id)
-        await asyncio.shield(self._promises.enough)
-        sending, pieces = self._synchronise(learner, promised.zxid, await self._read_log(promised.zxid))
+        peer_zxid = await self._agree_on_epoch(learner, first.zxid >> 32, votes=votes)
+        epoch = self.epoch
+        sending, pieces = self._synchronise(learner, peer_zxid, await self._read_log(peer_zxid))
         with sending:
             # This takes the first piece of a tree before the tree can change.
             for piece in pieces:
@@ -439,6 +438,39 @@ class Leader:
         learner.heard_at_tick = self._liveness.tick
         learner.send(pack(PacketType.UP_TO_DATE, -1))
         return learner
+
+    async def _agree_on_epoch(self, learner: Learner, accepted_epoch: int, *, votes: bool) -> int:
+        """Get a learner's promise, and return its last zxid when it may be synchronised. Raises JuteError."""
+        info, stream = learner.info, learner.stream
+        self._epoch_choice.hear(info.server_id, accepted_epoch, votes=votes and info.counts)
+        if votes:
+            self._check_promise(info, accepted_epoch)
+        epoch = await asyncio.shield(self._epoch_choice.chosen)
+        if not info.counts or (info.current_epoch or 0) > epoch:
+            # The learner may have promised a later epoch, so the others must confirm that this one is not over.
+            await self._started.wait()
+            assert self._broadcast is not None
+            confirmed = asyncio.Event()
+            self._broadcast.confirmation.ask(confirmed.set)
+            await confirmed.wait()
+        lineage = None if info.current_epoch is None else self._lineage
+        stream.write(pack(PacketType.LEADER_INFO, epoch << 32, encode_leader_info(lineage)))
+        promised = await stream.read()
+        if promised.type != PacketType.ACK_EPOCH or promised.data is None or len(promised.data) < 4:
+            raise JuteError(f"{learner!r} answers {promised!r} to the epoch")
+        current_epoch = int.from_bytes(promised.data[:4], "big", signed=True)
+        learner.wants_snapshot = promised.data[4:] == WANTS_SNAPSHOT
+        # Once a quorum has promised, whatever a learner has beyond the leader was never committed. It is cut off.
+        is_ahead = current_epoch != -1 and (current_epoch, promised.zxid) > self._state
+        if is_ahead and not self._promises.enough.done():
+            raise JuteError(f"{learner!r} has a newer history: epoch {current_epoch}, zxid {promised.zxid:#x}")
+        if votes and current_epoch != -1:
+            self._promises.give(info.server_id)
+        await asyncio.shield(self._promises.enough)
+        if info.current_epoch is not None and self._state < (info.current_epoch, promised.zxid) < (epoch, 0):
+            # One of the promises may have been lost with a disk since. So the epoch must begin without this learner.
+            await self._started.wait()
+        return promised.zxid
 
     async def _read_acknowledgement(self, stream: PacketStream, new_leader_zxid: int) -> int:
         """Wait for the acknowledgement of NEWLEADER. Returns the last zxid acknowledged before. Raises JuteError.
@@ -458,7 +490,7 @@ class Leader:
         """Read from the log what the learner lacks and memory does not have."""
         history = self.history
         oldest = history.recent[0][0] if history.recent else history.last_zxid
-        is_asked = peer_zxid < oldest and not self.config.quorum.forces_snapshots
+        is_asked = peer_zxid < oldest and not self._forces_snapshots
         return await history.read_log(peer_zxid) if is_asked else None
 
     def _synchronise(
@@ -471,7 +503,7 @@ class Leader:
         JuteError if too many learners synchronise at the same time.
         """
         history, broadcast = self.history, self._broadcast
-        forced = self.config.quorum.forces_snapshots
+        forced = self._forces_snapshots or learner.wants_snapshot
         plan = plan_sync(
             peer_zxid,
             history.last_zxid,

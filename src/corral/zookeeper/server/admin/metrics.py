@@ -21,6 +21,8 @@ from corral.system.metrics.instruments import (
     Summary,
 )
 from corral.zookeeper.server.details import LABELLED
+from corral.zookeeper.storage.files import VERSION_DIRECTORY
+from corral.zookeeper.storage.set_aside import Kind, list_set_aside
 
 if TYPE_CHECKING:
     from corral.zookeeper.server.words import FourLetterWords
@@ -53,8 +55,12 @@ _JMX_NAMES: Final = {
 
 
 def server_metrics(words: FourLetterWords) -> Iterator[Metric]:
-    """All figures. While no clients are served there is only ``serving``."""
+    """All figures. While no clients are served there are only ``serving`` and what is set aside."""
     yield Metric("serving", GAUGE, [Sample(words.is_serving)], "Whether clients are served")
+    if words.config.is_member:
+        database = words.config.data_dir / VERSION_DIRECTORY
+        kept = [Sample(len(list_set_aside(database, kind)), {"kind": kind.value}) for kind in Kind]
+        yield Metric("corral_voter_set_aside", GAUGE, kept, "Directories with data that this member has given up")
     if words.is_serving:
         words.server.settle_figures()
         yield from _figures(words)

@@ -36,7 +36,7 @@ from corral.zookeeper.storage.txnlog.marks import SPACING_BYTES, LogMark, LogMar
 from corral.zookeeper.storage.txnlog.reader import LogReader
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
 DEFAULT_PREALLOCATION_BYTES: Final = 64 << 20
 """By how much a log grows ahead of its records (``preAllocSize``, 65536 KiB)."""
@@ -110,6 +110,9 @@ class TxnLogWriter:
         self._failure: StorageError | None = None
         self.last_sync_ms = 0.0
         """How long the latest sync took."""
+        self.grown: Callable[[int, int], None] = lambda _zxid, _size: None
+        """Gets a log's first zxid and its padded size when these are durable, before the write returns."""
+        self._file_zxid = 0
 
     def __repr__(self) -> str:
         return f"TxnLogWriter({str(self.directory)!r}, size_bytes={self.size_bytes})"
@@ -280,6 +283,7 @@ class TxnLogWriter:
             # The previous file's records were synced with their segment: a later file never outlives them.
             self.close()
             file = self._file = self._create(self.directory / log_name(segment.first_zxid))
+            self._file_zxid = segment.first_zxid
         for number, entries in enumerate(parts):
             data = frame_entries(entries)
             if number == 0 and segment.first_zxid is not None:
@@ -291,6 +295,7 @@ class TxnLogWriter:
                 retry_during_shortage(lambda: self._filesystem.sync_directory(self.directory))
             except OSError as error:
                 raise DiskError("sync the directory", error, self.directory) from error
+        self.grown(self._file_zxid, file.size)
 
     def _create(self, path: Path) -> _OpenLog:
         try:

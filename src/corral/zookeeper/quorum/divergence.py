@@ -1,0 +1,88 @@
+"""What a learner has and its leader lacks. It is set aside and reported before the learner gives it up."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from typing import TYPE_CHECKING, Final
+
+from corral.system.disk.filesystem import replace_file
+from corral.zookeeper.storage.errors import CorruptLogError, LogGapError
+from corral.zookeeper.storage.files import log_name
+from corral.zookeeper.storage.set_aside import Kind, make_room
+from corral.zookeeper.storage.snapshot import SnapshotEncoder
+from corral.zookeeper.storage.snapshot_file import write_snapshot
+from corral.zookeeper.storage.txnlog.format import HEADER, TXN_HEADER, entry_zxid, frame_entries
+
+if TYPE_CHECKING:
+    from corral.zookeeper.quorum.history import History
+    from corral.zookeeper.quorum.lineage import Lineage
+
+_TAIL_MAX_BYTES: Final = 16 << 20
+"""Instead of a longer tail, the whole tree is set aside."""
+_COUNTER: Final = 0xFFFFFFFF
+
+log = logging.getLogger(__name__)
+
+
+class Divergence:
+    """Compares a learner's history with its leader's lineage, which Apache's leaders do not send."""
+
+    def __init__(self, history: History, leaders: Lineage | None) -> None:
+        self._history = history
+        self.is_known = leaders is not None
+        own = history.lineage
+        self._last = self._kept = own.last_transaction(history.last_zxid)
+        self._has_other_transactions = False
+        self.has_forked = False
+        """Whether equal zxids may mean different things, so that only the leader's whole tree helps."""
+        if leaders is not None:
+            needs_time = own.start_of(self._last) is None and leaders.start_of(self._last) is not None
+            entries = self._entries_after(self._last - 1) if needs_time else []
+            time_ms = TXN_HEADER.unpack_from(entries[0])[3] if entries else None
+            self._has_other_transactions = leaders.has_forked(own, self._last, time_ms)
+            self.has_forked = self._has_other_transactions or leaders.has_forked(own, history.last_zxid)
+            self._kept = leaders.kept_of(self._last)
+
+    def set_aside(self, zxid: int) -> None:
+        """Call this before a TRUNC or SNAP to ``zxid``. Raises StorageError."""
+        kept = min(zxid, self._kept)
+        if self._has_other_transactions:
+            self._set_tree_aside()
+        elif kept < self._last:
+            if entries := self._entries_after(kept):
+                self._set_tail_aside(entries)
+            elif self._last & _COUNTER:
+                self._set_tree_aside()
+
+    def _entries_after(self, zxid: int) -> list[bytes]:
+        """Empty if they are too many, or if the log lacks some."""
+        entries, size = [], 0
+        with contextlib.suppress(CorruptLogError, LogGapError):
+            for _, entry in self._history.database.logged_after(zxid):
+                entries.append(entry)
+                size += len(entry)
+                if size > _TAIL_MAX_BYTES:
+                    return []
+        return entries if entries and entry_zxid(entries[-1]) == self._last else []
+
+    def _set_tail_aside(self, entries: list[bytes]) -> None:
+        history, first = self._history, entry_zxid(entries[0])
+        place = make_room(history.database.snapshot_directory, Kind.TAIL, history.filesystem)
+        replace_file(place / log_name(first), HEADER + frame_entries(entries), history.filesystem)
+        log.warning(
+            "the leader lacks the transactions %#x to %#x, which are set aside in %s. They were never acknowledged,"
+            " unless other voters have lost data or were restored from old copies",
+            *(first, self._last, place),
+        )
+
+    def _set_tree_aside(self) -> None:
+        history = self._history
+        place = make_room(history.database.snapshot_directory, Kind.HISTORY, history.filesystem)
+        encoder = SnapshotEncoder(history.tree, digests=False, last_zxid_section=False)
+        write_snapshot(place, encoder, "", history.filesystem)
+        log.error(
+            "the leader has another history, so acknowledged writes may be lost. This server's data, up to zxid %#x, is"
+            " set aside in %s. To go back to it, restore that snapshot on all members",
+            *(self._last, place),
+        )

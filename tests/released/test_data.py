@@ -1,7 +1,8 @@
-"""Data directories that the releases wrote, and were killed in, open whole. write_data.py made them."""
+"""Data directories that the releases wrote, and were killed or stopped in, open whole. write_data.py made them."""
 
 from __future__ import annotations
 
+import asyncio
 import json
 import subprocess
 import sys
@@ -12,10 +13,17 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
 import corral.sync
+from corral.kafka.client.properties import ClientProperties
+from corral.mysql.binlog.positions import Position
+from corral.mysql.sinks.topic_positions import TopicPositions
+from corral.mysql.sinks.topic_producer import TopicProducer
+from corral.mysql.source.snapshot import Phase, TableState
 from corral.testing import Broker, Server
-from tests.released.write_data import FIRST_TIME_MS
+from tests.released.write_data import CORRAL, FIRST_TIME_MS, LASTING_OFFSETS, NODES, run_task, write_rows
+from tests.support.nodes import Nodes
 
 WAIT_S = 60
+ICEBERG = pytest.mark.skipif(sys.platform != "linux", reason="the paths of the tables begin with /proc")
 
 
 def unpack(release: str, directory: Path) -> Path:
@@ -26,7 +34,7 @@ def unpack(release: str, directory: Path) -> Path:
     return directory
 
 
-@pytest.mark.parametrize("release", ["9f77803", "d506e1c"])
+@pytest.mark.parametrize("release", ["9f77803", "d506e1c", "5b2165e"])
 def test_znodes(release, tmp_path):
     data = unpack(release, tmp_path) / "zookeeper"
     with Server(data_dir=data) as server, corral.sync.connect(server.address) as zk:
@@ -49,47 +57,106 @@ def read_all(consumer: Consumer, topic: str, partition: int = 0) -> list:
     return records
 
 
-def test_topics_transactions_and_offsets(tmp_path):
-    data = unpack("d506e1c", tmp_path) / "broker"
-    # The offsets were committed when the directory was made, and must not expire while it ages.
-    with Broker(data_dir=data, properties={"offsets.retention.minutes": str(2**31 - 1)}) as broker:
-        connection = {"bootstrap.servers": broker.bootstrap_servers}
-        consumer = Consumer({**connection, "group.id": "billing", "enable.partition.eof": True})
-        try:
-            partitions = [TopicPartition("orders", 0), TopicPartition("orders", 1)]
-            assert [each.offset for each in consumer.committed(partitions, WAIT_S)] == [7, 50]
-            for partition in (0, 1):
-                assert [
-                    (each.key(), json.loads(each.value())["size"], each.timestamp()[1], each.headers())
-                    for each in read_all(consumer, "orders", partition)
-                ] == [(b"k%d" % n, n, FIRST_TIME_MS + n * 1000, [("n", b"%d" % n)]) for n in range(partition, 100, 2)]
-            (by_time,) = consumer.offsets_for_times([TopicPartition("orders", 0, FIRST_TIME_MS + 59_000)], WAIT_S)
-            assert by_time.offset == 30
-            assert {each.key(): each.value() for each in read_all(consumer, "state")} == {b"a": None, b"b": b"2"}
+def check_topics_transactions_and_offsets(servers: str) -> None:
+    connection = {"bootstrap.servers": servers}
+    consumer = Consumer({**connection, "group.id": "billing", "enable.partition.eof": True})
+    try:
+        partitions = [TopicPartition("orders", 0), TopicPartition("orders", 1)]
+        assert [each.offset for each in consumer.committed(partitions, WAIT_S)] == [7, 50]
+        for partition in (0, 1):
+            assert [
+                (each.key(), json.loads(each.value())["size"], each.timestamp()[1], each.headers())
+                for each in read_all(consumer, "orders", partition)
+            ] == [(b"k%d" % n, n, FIRST_TIME_MS + n * 1000, [("n", b"%d" % n)]) for n in range(partition, 100, 2)]
+        (by_time,) = consumer.offsets_for_times([TopicPartition("orders", 0, FIRST_TIME_MS + 59_000)], WAIT_S)
+        assert by_time.offset == 30
+        assert {each.key(): each.value() for each in read_all(consumer, "state")} == {b"a": None, b"b": b"2"}
 
-            payer = Producer({**connection, "transactional.id": "payer"})
-            payer.init_transactions(WAIT_S)
-            payer.begin_transaction()
-            payer.produce("payments", "new")
-            payer.commit_transaction(WAIT_S)
-            consumer.assign([TopicPartition("payments", 0, 0)])
-            polled = (consumer.poll(WAIT_S) for _ in range(5))
-            values = (each.value() for each in polled if each.error() is None)
-            assert [next(values), next(values)] == [b"kept", b"new"]
-        finally:
-            consumer.close()
+        payer = Producer({**connection, "transactional.id": "payer"})
+        payer.init_transactions(WAIT_S)
+        payer.begin_transaction()
+        payer.produce("payments", "new")
+        payer.commit_transaction(WAIT_S)
+        consumer.assign([TopicPartition("payments", 0, 0)])
+        polled = (consumer.poll(WAIT_S) for _ in range(5))
+        values = (each.value() for each in polled if each.error() is None)
+        assert [next(values), next(values)] == [b"kept", b"new"]
+    finally:
+        consumer.close()
 
 
-@pytest.mark.parametrize("is_converted", [False, True])
-def test_timeline(tmp_path, is_converted):
-    data = unpack("d506e1c", tmp_path) / "timeline"
+@pytest.mark.parametrize(
+    ("release", "name"), [("d506e1c", "broker"), ("5b2165e", "broker"), ("5b2165e", "broker-stopped")]
+)
+def test_a_broker(tmp_path, release, name):
+    with Broker(data_dir=unpack(release, tmp_path) / name, properties=LASTING_OFFSETS) as broker:
+        check_topics_transactions_and_offsets(broker.bootstrap_servers)
+
+
+@pytest.mark.parametrize("name", [pytest.param("nodes", marks=pytest.mark.slow), "nodes-stopped"])
+def test_three_nodes(tmp_path, name):
+    async def scenario() -> None:
+        async with Nodes(unpack("5b2165e", tmp_path) / name, NODES) as nodes:
+            settings = ["min.insync.replicas=2", *map("=".join, LASTING_OFFSETS.items())]
+            for node in NODES:
+                nodes.write(node, nodes.voters(*NODES), *settings, roles="broker,controller")
+            await nodes.start(*NODES)
+            await asyncio.to_thread(check_topics_transactions_and_offsets, nodes.brokers[1])
+
+    asyncio.run(scenario())
+
+
+def test_a_backup(tmp_path):
+    backup = unpack("5b2165e", tmp_path) / "backup"
+    with Server() as server, Broker() as broker:
+        targets = ["--zookeeper", server.address, "-b", broker.bootstrap_servers]
+        subprocess.run([*CORRAL, "restore", "--yes", backup, *targets], check=True)
+        with corral.sync.connect(server.address) as zk:
+            assert zk.get("/colour").data == "grün".encode()
+        check_topics_transactions_and_offsets(broker.bootstrap_servers)
+
+
+def test_the_positions_of_a_replicator(tmp_path):
+    positions, table = TopicPositions("shop", "crm", TopicProducer("shop", {})), ("shop", "orders")
+    with Broker(data_dir=unpack("5b2165e", tmp_path) / "broker") as broker:
+        reached = positions.read(ClientProperties(bootstrap_servers=broker.bootstrap_servers))
+    assert reached.position == Position("binlog.000002", 4711, "0-1-42", "1", file_created=1000, latest_s=2000)
+    assert reached.tables == {table: TableState(Phase.COPYING, "`id` > 7", 7)}
+    assert reached.where == {"shop.orders": "size > 0"}
+    assert (positions.partitioner, positions.has_uuid_text) == ("murmur2_random", True)
+    assert (positions.sent_types[table].columns, positions.uuid_columns[table]) == ({"id": "uuid"}, {"id": True})
+    assert list(positions.kept("prepared")) == [(b"table map", b"rows")]
+
+
+def select(data: Path, query: str) -> list[str]:
+    command = [*CORRAL, "timeline", "query", "--data-dir", data, "--csv", query]
+    return subprocess.check_output(command, cwd=data.parent, text=True).splitlines()[1:]
+
+
+@pytest.mark.parametrize("name", ["timeline", pytest.param("iceberg", marks=[ICEBERG, pytest.mark.slow])])
+def test_datasources_with_row_state_and_discovered_columns(tmp_path, name):
+    with Broker(data_dir=unpack("5b2165e", tmp_path) / "broker") as broker:
+        write_rows(broker.bootstrap_servers, {2: 25, 3: 100})
+        run_task(tmp_path, broker.bootstrap_servers, "changes", name)
+    assert select(tmp_path / name, "SELECT SUM(orders), SUM(size) FROM changes") == ["3,135"]
+    assert select(tmp_path / name, "SELECT COUNT(*), SUM(size) FROM discovered WHERE region = 'r1'") == ["33,1617"]
+
+
+@pytest.mark.parametrize(
+    ("release", "name", "is_converted"),
+    [
+        ("d506e1c", "timeline", False),
+        ("d506e1c", "timeline", True),
+        ("5b2165e", "timeline", False),
+        pytest.param("5b2165e", "iceberg", False, marks=ICEBERG),
+    ],
+)
+def test_timeline(tmp_path, release, name, is_converted):
+    data = unpack(release, tmp_path) / name
     if is_converted:
-        subprocess.run(
-            [sys.executable, "-m", "corral", "timeline", "convert", "orders", "--data-dir", data], check=True
-        )
+        subprocess.run([*CORRAL, "timeline", "convert", "orders", "--data-dir", data], check=True)
     query = "SELECT region, SUM(orders), SUM(size), APPROX_COUNT_DISTINCT(sizes) FROM orders GROUP BY 1 ORDER BY 1"
-    command = [sys.executable, "-m", "corral", "timeline", "query", "--data-dir", data, "--csv", query]
-    rows = subprocess.run(command, capture_output=True, text=True, check=True).stdout.splitlines()[1:]
+    rows = select(data, query)
     assert len(rows) == 3
     for region, row in enumerate(rows):
         sizes = range(region, 100, 3)

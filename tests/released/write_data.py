@@ -1,4 +1,4 @@
-"""Lets the Corral that Python imports write a small data directory, kills it, and packs the directory.
+"""Lets the Corral that Python imports write small data directories, kills or stops it, and packs them.
 
 To record a release, run this file with that release first on the path::
 
@@ -11,12 +11,15 @@ from __future__ import annotations
 
 import importlib.util
 import json
+import os
+import signal
 import socket
 import subprocess
 import sys
 import tarfile
 import tempfile
 import time
+from contextlib import contextmanager
 from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -27,6 +30,17 @@ from kazoo.security import make_digest_acl
 CORRAL = (sys.executable, "-m", "corral")
 FIRST_TIME_MS = 1_700_000_000_000
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
+NODES = (1, 2, 3)
+WAREHOUSE = "file:///proc/self/cwd/lake"
+"""Iceberg stores absolute paths. This one is valid wherever the archive is unpacked."""
+LASTING_OFFSETS = {"offsets.retention.minutes": str(2**31 - 1)}
+"""The offsets must not expire while the archive ages."""
+_ROLLUP = 'dimensions = ["region"]\n[measures]\norders = "count"\nsize = "sum(size) as long"\n'
+TASKS = {
+    "orders": f'topic = "orders"\n{_ROLLUP}sizes = "distinct(size)"\n',
+    "changes": f'topic = "changes"\nformat = "changes"\n{_ROLLUP}',
+    "discovered": 'name = "discovered"\ntopic = "orders"\nrollup = false\ndimensions = "all"\n',
+}
 
 
 def free_port() -> int:
@@ -45,6 +59,7 @@ def write_znodes(port: int) -> None:
     transaction.delete("/app/job-0000000001")
     transaction.set_data("/app", b"second")
     transaction.commit()
+    zk.create("/public/colour", "grün".encode(), makepath=True)
     zk.stop()
 
 
@@ -82,12 +97,108 @@ def write_records(servers: str) -> None:
     time.sleep(1)  # for the marker of the aborted transaction
 
 
-def write_timeline(root: Path, servers: str) -> None:
-    task = root / "orders.toml"
-    measures = 'orders = "count"\nsize = "sum(size) as long"\nsizes = "distinct(size)"'
-    task.write_text(f'topic = "orders"\nservers = "{servers}"\ndimensions = ["region"]\n[measures]\n{measures}\n')
-    subprocess.run([*CORRAL, "timeline", "run", task.name, "--once", "--data-dir", "timeline"], cwd=root, check=True)
+def run_task(root: Path, servers: str, name: str, data_dir: str, *options: str) -> None:
+    task = root / f"{name}.toml"
+    task.write_text(f'servers = "{servers}"\n{TASKS[name]}')
+    command = [*CORRAL, "timeline", "run", task.name, "--once", "--data-dir", data_dir, *options]
+    subprocess.run(command, cwd=root, check=True)
     task.unlink()
+
+
+def write_rows(servers: str, sizes: dict[int, int]) -> None:
+    """Change records without ``before``, so that only a datasource's row state can retract the old size."""
+    producer = Producer({"bootstrap.servers": servers})
+    for row, size in sizes.items():
+        after = {"id": row, "region": "north", "size": size}
+        change = {"op": "u", "before": None, "after": after, "source": {"ts_ms": FIRST_TIME_MS}, "ts_ms": FIRST_TIME_MS}
+        producer.produce("changes", json.dumps(change), json.dumps({"id": row}))
+    assert producer.flush(60) == 0
+
+
+def write_positions(servers: str) -> None:
+    """What a replicator's task stores, through its own classes, so that no database is needed."""
+    from corral.kafka.client.properties import ClientProperties
+    from corral.mysql.binlog.positions import Position
+    from corral.mysql.schema.selection import TableName
+    from corral.mysql.sinks.base import Checkpoint
+    from corral.mysql.sinks.records import SentTypes
+    from corral.mysql.sinks.topic_positions import TopicPositions
+    from corral.mysql.sinks.topic_producer import TopicProducer
+    from corral.mysql.source.snapshot import Phase, TableState
+
+    table, producer = TableName("shop", "orders"), TopicProducer("shop", {})
+    positions = TopicPositions("shop", "crm", producer)
+    producer.take_over(ClientProperties(bootstrap_servers=servers), "murmur2_random")
+    positions.read(ClientProperties(bootstrap_servers=servers))
+    position = Position("binlog.000002", 4711, "0-1-42", "1", file_created=1000, latest_s=2000)
+    tables = {table: TableState(Phase.COPYING, "`id` > 7", 7)}
+    reached = Checkpoint(position, tables, where={"shop.orders": "size > 0"})
+    positions.store(reached, "murmur2_random", has_uuid_text=True)
+    positions.store_types(table, SentTypes(["id"], {"id": "uuid"}))
+    positions.store_uuid_columns(table, {"id": True})
+    positions.keep("prepared", 0, b"table map", b"rows")
+    producer.commit()
+    producer.close()
+
+
+def write_second_formats(root: Path, servers: str, zookeeper: str) -> None:
+    subprocess.run(
+        [*CORRAL, "backup", "backup", "--zookeeper", f"{zookeeper}/public", "-b", servers], cwd=root, check=True
+    )
+    admin = AdminClient({"bootstrap.servers": servers})
+    admin.create_topics([NewTopic("changes", 1, config={"retention.ms": "-1"})])["changes"].result()
+    write_rows(servers, {1: 10, 2: 20})
+    for name in TASKS:
+        run_task(root, servers, name, "timeline")
+        run_task(root, servers, name, "iceberg", "--warehouse", WAREHOUSE)
+    write_positions(servers)
+
+
+@contextmanager
+def running(root: Path, end: signal.Signals, *commands: list[str]):
+    processes = [subprocess.Popen([*CORRAL, *command], cwd=root, process_group=0) for command in commands]
+    try:
+        yield
+    finally:
+        for process in processes:
+            # A node's child would stop cleanly if it outlived the node.
+            (os.killpg if end is signal.SIGKILL else os.kill)(process.pid, end)
+        for process in processes:
+            process.wait()
+
+
+@contextmanager
+def running_broker(root: Path, name: str, end: signal.Signals):
+    port = free_port()
+    with running(root, end, ["broker", "--port", str(port), "--zookeeper-port", str(free_port()), "--data-dir", name]):
+        yield f"127.0.0.1:{port}"
+
+
+def write_nodes(directory: Path, end: signal.Signals) -> None:
+    directory.mkdir()
+    brokers, controllers = ({node: f"127.0.0.1:{free_port()}" for node in NODES} for _ in range(2))
+    for node in NODES:
+        (directory / f"{node}.properties").write_text(
+            f"process.roles=broker,controller\nnode.id={node}\nlog.dirs=data-{node}\n"
+            f"listeners=PLAINTEXT://{brokers[node]},CONTROLLER://{controllers[node]}\n"
+            f"controller.quorum.voters={','.join(f'{voter}@{controllers[voter]}' for voter in NODES)}\n"
+            "controller.listener.names=CONTROLLER\ndefault.replication.factor=3\nmin.insync.replicas=2\n"
+            "offsets.topic.num.partitions=2\ntransaction.state.log.num.partitions=2\n"
+        )
+    with running(directory, end, *(["broker", f"{node}.properties"] for node in NODES)):
+        admin = AdminClient({"bootstrap.servers": brokers[1]})
+        for _ in range(60):
+            if len(admin.list_topics(timeout=60).brokers) == len(NODES):
+                break
+            time.sleep(1)
+        write_records(brokers[1])
+
+
+def shorten_padding(root: Path) -> None:
+    """Keep 4 KiB of the 64 MiB of zeros that end a transaction log, so that the archive unpacks quickly."""
+    for log in root.glob("**/version-2/log.*"):
+        content = log.read_bytes()
+        os.truncate(log, min(len(content), len(content.rstrip(b"\0")) + 4096))
 
 
 def without_owner(member: tarfile.TarInfo) -> tarfile.TarInfo:
@@ -99,24 +210,28 @@ def without_owner(member: tarfile.TarInfo) -> tarfile.TarInfo:
 def main(archive: str) -> None:
     with tempfile.TemporaryDirectory() as directory:
         root = Path(directory)
-        port, broker_port = free_port(), free_port()
+        port = free_port()
+        has_nodes = importlib.util.find_spec("corral.node") is not None
         configuration = root / "zoo.cfg"
         configuration.write_text(
             f"dataDir=zookeeper\nclientPort={port}\nclientPortAddress=127.0.0.1\nsnapCount=200\npreAllocSize=16\n"
             "admin.enableServer=false\n"
         )
-        processes = [subprocess.Popen([*CORRAL, "server", configuration.name], cwd=root)]
-        try:
+        with running(root, signal.SIGKILL, ["server", configuration.name]):
             write_znodes(port)
             if importlib.util.find_spec("corral.kafka") is not None:
-                options = ["--port", str(broker_port), "--zookeeper-port", str(free_port()), "--data-dir", "broker"]
-                processes.append(subprocess.Popen([*CORRAL, "broker", *options], cwd=root))
-                write_records(f"127.0.0.1:{broker_port}")
-                write_timeline(root, f"127.0.0.1:{broker_port}")
-        finally:
-            for process in processes:
-                process.kill()
-                process.wait()
+                with running_broker(root, "broker", signal.SIGKILL) as servers:
+                    write_records(servers)
+                    run_task(root, servers, "orders", "timeline")
+                    # The release that brought nodes also brought these formats.
+                    if has_nodes:
+                        write_second_formats(root, servers, f"127.0.0.1:{port}")
+        if has_nodes:
+            with running_broker(root, "broker-stopped", signal.SIGTERM) as servers:
+                write_records(servers)
+            write_nodes(root / "nodes", signal.SIGKILL)
+            write_nodes(root / "nodes-stopped", signal.SIGTERM)
+        shorten_padding(root)
         configuration.unlink()
         with tarfile.open(archive, "w:xz") as packed:
             for path in sorted(root.iterdir()):

@@ -100,7 +100,7 @@ class ApacheBroker(BrokerSide):
         (properties.parent / "log4j.properties").write_text(_LOG4J)
         if self.is_kraft:
             tool = [java(), "-XX:TieredStopAtLevel=1", "-cp", self.class_path, "kafka.tools.StorageTool"]
-            command = [*tool, "format", "-t", _CLUSTER_ID, "-c", str(properties)]
+            command = [*tool, "format", "--ignore-formatted", "-t", _CLUSTER_ID, "-c", str(properties)]
             done = subprocess.run(command, capture_output=True, text=True, check=False)
             if done.returncode:
                 raise BenchError(f"{self.name} did not format its directory:\n{done.stdout}{done.stderr}")
@@ -119,9 +119,15 @@ class Broker:
     process: subprocess.Popen[bytes]
 
     def __init__(
-        self, side: BrokerSide, directory: Path, broker_id: int, ports: dict[str, int], properties: str
+        self,
+        side: BrokerSide,
+        directory: Path,
+        broker_id: int,
+        ports: dict[str, int],
+        properties: str,
+        log_dirs: str = "",
     ) -> None:
-        """``ports`` has the port of each listener, by name."""
+        """``ports`` has the port of each listener, by name. ``log_dirs`` replaces :attr:`log_directory`."""
         self.ports = ports
         self.port = ports["PLAINTEXT"]
         self.ready_after_s = 0.0
@@ -136,7 +142,7 @@ class Broker:
         listeners = ",".join(f"{name}://127.0.0.1:{port}" for name, port in ports.items())
         self._properties.write_text(
             f"{'node' if side.is_kraft else 'broker'}.id={broker_id}\n"
-            f"listeners={listeners}\nlog.dirs={self.log_directory}\n{properties}"
+            f"listeners={listeners}\nlog.dirs={log_dirs or self.log_directory}\n{properties}"
         )
         side.prepare(self._properties)
 
@@ -240,12 +246,7 @@ def running_brokers(
         if coordination:
             properties += f"zookeeper.connect={coordination.address}\n"
         else:
-            voters = ",".join(f"{node}@127.0.0.1:{listener['CONTROLLER']}" for node, listener in ports.items())
-            protocols = ",".join(f"{name}:{name.replace('CONTROLLER', 'PLAINTEXT')}" for name in names)
-            properties += (
-                "process.roles=broker,controller\ncontroller.listener.names=CONTROLLER\n"
-                f"controller.quorum.voters={voters}\nlistener.security.protocol.map={protocols}\n"
-            )
+            properties += quorum_properties(ports)
         brokers = [Broker(side, directory, broker_id, ports[broker_id], properties) for broker_id in ports]
         brokers[0].coordination_pid = coordination.pid if coordination else None
         started = []
@@ -260,6 +261,16 @@ def running_brokers(
             # The files are deleted next. A clean stop would sync them, and the last KRaft node would wait for a quorum.
             for broker in started:
                 broker.kill()
+
+
+def quorum_properties(ports: dict[int, dict[str, int]]) -> str:
+    """The properties of nodes with both roles. ``ports`` has the listeners of each node."""
+    voters = ",".join(f"{node}@127.0.0.1:{listener['CONTROLLER']}" for node, listener in ports.items())
+    protocols = ",".join(f"{name}:{name.replace('CONTROLLER', 'PLAINTEXT')}" for name in ports[1])
+    return (
+        "process.roles=broker,controller\ncontroller.listener.names=CONTROLLER\n"
+        f"controller.quorum.voters={voters}\nlistener.security.protocol.map={protocols}\n"
+    )
 
 
 _Found = TypeVar("_Found")
@@ -282,12 +293,12 @@ def until(find: Callable[[], _Found | None]) -> _Found:
 _Answer = TypeVar("_Answer", bound=Message)
 
 
-def ask(port: int, request: Message, version: int, answer: type[_Answer]) -> _Answer:
+def ask(port: int, request: Message, version: int, answer: type[_Answer], timeout_s: float = _LIMIT_S) -> _Answer:
     """Send one request, on a connection of its own."""
     head = request.API_KEY.to_bytes(2) + version.to_bytes(2) + bytes(4) + b"\0\5bench"
     no_tags = bytes(version in request.FLEXIBLE)
     body = head + no_tags + bytes(request.encode(version))
-    connecting = socket.create_connection(("127.0.0.1", port), timeout=_LIMIT_S)
+    connecting = socket.create_connection(("127.0.0.1", port), timeout=timeout_s)
     with connecting as connection, connection.makefile("rb") as stream:
         connection.sendall(len(body).to_bytes(4) + body)
         size = int.from_bytes(stream.read(4))

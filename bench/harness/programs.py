@@ -53,7 +53,13 @@ def java_classes(name: str, class_path: str) -> Path:
         built = subprocess.run(command, capture_output=True, text=True, check=False)
         if built.returncode:
             raise BenchError(f"{source.name} does not compile:\n{built.stderr}")
-        partial.rename(classes)
+        try:
+            partial.rename(classes)
+        except OSError:
+            # Another run may have compiled the same source meanwhile.
+            if not classes.exists():
+                raise
+            shutil.rmtree(partial)
     return classes
 
 

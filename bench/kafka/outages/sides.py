@@ -1,0 +1,56 @@
+"""The two programs that run the nodes."""
+
+import re
+from pathlib import Path
+
+from bench.harness.brokers import ApacheBroker, CorralBroker
+from bench.harness.sides import REPOSITORY, java
+
+_LOG4J_FILE = "timed-log4j.properties"
+_LOG4J = (
+    "log4j.rootLogger=WARN,out\nlog4j.appender.out=org.apache.log4j.ConsoleAppender\n"
+    "log4j.appender.out.layout=org.apache.log4j.PatternLayout\n"
+    "log4j.appender.out.layout.ConversionPattern=%d %p %m%n\n"
+    "log4j.logger.org.apache.kafka.clients.NetworkClient=ERROR\n"
+)
+
+
+def light_jvm(*class_path: Path) -> list[str]:
+    """A JVM with Kafka 4's jars that needs little CPU time to start, because a schedule starts it 150 times."""
+    jars = REPOSITORY / ".peers" / "kafka-4"
+    flags = ("-Xmx384m", "-Xms128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData")
+    archive = [f"-XX:SharedArchiveFile={path}" for path in jars.glob("classes.jsa")]
+    return [java(), *flags, *archive, "-cp", ":".join(map(str, (jars.resolve() / "*", *class_path)))]
+
+
+class CorralNode(CorralBroker):
+    is_kraft = True
+
+    def __init__(self, program: Path) -> None:
+        self._program = program
+
+    def command(self, properties: Path) -> list[str]:
+        return [str(self._program), "broker", str(properties)]
+
+
+class ApacheNode(ApacheBroker):
+    def __init__(self) -> None:
+        super().__init__(is_kraft=True)
+
+    def command(self, properties: Path) -> list[str]:
+        # Kafka 4's jars come without a logging backend.
+        backend = sorted((REPOSITORY / ".peers" / "kafka").glob("*reload4j*.jar"))
+        return [
+            *light_jvm(*backend, properties.parent),
+            f"-Dlog4j.configuration={_LOG4J_FILE}",
+            "kafka.Kafka",
+            str(properties),
+        ]
+
+    def prepare(self, properties: Path) -> None:
+        """Format new volumes with the cluster's id, as a Helm chart does before each start."""
+        (log_dirs,) = re.findall(r"^log\.dirs=(.*)", properties.read_text(), re.MULTILINE)
+        if not all(Path(directory, "meta.properties").exists() for directory in log_dirs.split(",")):
+            super().prepare(properties)
+        if not (logging := properties.with_name(_LOG4J_FILE)).exists():
+            logging.write_text(_LOG4J)

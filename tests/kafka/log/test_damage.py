@@ -55,7 +55,9 @@ def stopped(tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("logs")
     manager, log = start(directory)
     fill(log)
-    manager.close()
+    # A recovery must leave the same evidence as the first run.
+    manager.abandon()
+    start(directory)[0].close()
     return directory
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
-from itertools import islice
+from itertools import islice, zip_longest
 from pathlib import Path
 from typing import Final
 
@@ -25,7 +25,7 @@ from corral.kafka.log.producer_state.producers import (
 )
 from corral.kafka.log.segment import Segment
 from corral.kafka.records.batch import BatchHeader
-from corral.system.disk.filesystem import FileSystem, remove_if_present
+from corral.system.disk.filesystem import FileSystem, remove_if_present, replace_file
 from corral.system.errors import DiskError, StorageError
 from corral.system.native import NATIVE
 
@@ -83,8 +83,13 @@ def load_producers(
         if segment.has_aborted:
             remove_if_present(segment.path(TRANSACTION_INDEX), filesystem)
             segment.has_aborted = False
-    for segment in from_offset(segments, offset):
+    replayed = from_offset(segments, offset)
+    for segment, following in zip_longest(replayed, replayed[1:]):
         _replay(segment, producers, offset, filesystem, is_checked=segment in checked)
+        if following is not None and segment.find(following.base_offset - 1) is not None:
+            # As after a roll: a truncation replays from here, and a start learns where the segment has ended.
+            path = directory / file_name(following.base_offset, PRODUCER_SNAPSHOT)
+            replace_file(path, producer_snapshot.encode(producers), filesystem, sync=False)
     return producers
 
 

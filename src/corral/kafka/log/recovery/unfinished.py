@@ -33,9 +33,12 @@ def finish(directory: Path, filesystem: FileSystem) -> tuple[dict[str, int], set
     sizes = _sizes(directory)
     lost = {_offset(name) for name in sizes if name.endswith(_INDEXES) and name[:_OFFSET_DIGITS] + LOG not in sizes}
     if any(name.endswith((CLEANED, DELETED, SWAP)) for name in sizes):
-        # A deletion begins with the log file.
-        is_swapping = any(name.endswith(SWAP) for name in sizes)
-        deleted = {offset for offset in lost if is_swapping or file_name(offset, LOG + DELETED) in sizes}
+        # A deletion begins with the log file. In the middle of a log, only a compaction that swaps files deletes.
+        bases = [_offset(name) for name in sizes if name.endswith(LOG)]
+        outer = {offset for offset in lost if not (bases and min(bases) < offset < max(bases))}
+        deleted = {offset for offset in outer if file_name(offset, LOG + DELETED) in sizes}
+        if any(name.endswith(SWAP) for name in sizes):
+            deleted = set(lost)
         remove_indexes(directory, deleted, filesystem)
         lost -= deleted
         _finish_compaction(directory, _sizes(directory), filesystem)

@@ -15,6 +15,8 @@ import click
 from corral.ops.reporter import Reporter
 from corral.system.errors import DiskError, StorageError
 
+INCOMPLETE: Final = 3
+"""The exit status when everything possible was done, and something is missing."""
 TERMINAL: Final = Reporter(click.echo, functools.partial(click.echo, err=True))
 """Prints the progress of operations."""
 

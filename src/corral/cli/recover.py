@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from corral import client
-from corral.cli.output import TERMINAL, report_errors
+from corral.cli.output import INCOMPLETE, TERMINAL, report_errors
 from corral.cli.servers.broker_options import broker_options
 from corral.kafka.controller.topics import TopicError
 from corral.kafka.log.errors import AppendError
@@ -47,10 +47,16 @@ def recover(
 
     Stop all brokers. Run this once for each broker, with the arguments of its `corral broker`. Then start them again.
     No record is deleted. A topic whose settings are lost keeps all records until you give it other settings.
+    The exit status is 3 if logs were passed over.
     """
     if (new_name or partitions) and len(topics) != 1:
         raise click.UsageError("--as and --partitions need exactly one --topic")
     log_to_stderr("error")
     with report_errors(*_ERRORS):
-        broker_id = asyncio.run(recover_topics(TERMINAL, args, topics, new_name, partitions, new_cluster=new_cluster))
+        broker_id, is_complete = asyncio.run(
+            recover_topics(TERMINAL, args, topics, new_name, partitions, new_cluster=new_cluster)
+        )
+    if not is_complete:
+        click.echo(f"The recovery of broker {broker_id} is INCOMPLETE: see above which logs were passed over.")
+        raise click.exceptions.Exit(INCOMPLETE)
     click.echo(f"Broker {broker_id} is done. Start the brokers when this has run for all of them.")

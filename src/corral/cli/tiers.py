@@ -9,8 +9,10 @@ import click
 
 from corral import client
 from corral.cli.options import dry_run_option, existing_file, json_option
-from corral.cli.output import TERMINAL, print_rows, report_errors
+from corral.cli.output import INCOMPLETE, TERMINAL, print_rows, report_errors
 from corral.kafka.controller.placement import PlacementError
+from corral.kafka.controller.topics import TopicError
+from corral.kafka.metadata.znodes import ZnodeDataError
 from corral.kafka.server.config import ConfigError, read
 from corral.kafka.tiers.marker import write_marker
 from corral.kafka.tiers.stores import StoreError, check_location, open_store
@@ -63,16 +65,20 @@ def init(location: str) -> None:
 @tiers.command()
 @click.argument("properties", type=existing_file)
 @click.argument("topics", nargs=-1, metavar="[TOPIC]…")
+@click.option("--as", "new_name", metavar="NAME", help="Restore a copy with this name, because the old one is in use.")
 @dry_run_option
-def restore(properties: Path, topics: tuple[str, ...], dry_run: bool) -> None:
+def restore(properties: Path, topics: tuple[str, ...], new_name: str | None, dry_run: bool) -> None:
     """Create the topics of a store again in a cluster that does not have them.
 
     PROPERTIES is the server.properties of a broker of the cluster, which must be running. The topics get their old ids,
-    settings and records, with the same offsets. Records that were not in the store are lost.
+    settings and records, with the same offsets. Records that were not in the store are lost. TOPIC is a name or an id.
+    The exit status is 3 if stored records are not restored.
     """
     with report_errors(ConfigError):
         config = read(properties).config
     if not config.tiers.remote_log_storage_system_enable:
         raise click.ClickException(f"{properties}: the broker has no tiered storage")
-    with report_errors(StoreError, PlacementError, client.KeeperError, OSError):
-        asyncio.run(restore_topics(TERMINAL, config, topics, dry_run=dry_run))
+    with report_errors(StoreError, PlacementError, TopicError, ZnodeDataError, client.KeeperError, OSError):
+        is_complete = asyncio.run(restore_topics(TERMINAL, config, topics, dry_run=dry_run, new_name=new_name))
+    if not is_complete:
+        raise click.exceptions.Exit(INCOMPLETE)

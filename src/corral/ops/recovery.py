@@ -40,8 +40,11 @@ async def recover_topics(
     partitions: int | None,
     *,
     new_cluster: bool,
-) -> int:
-    """Register the logs of one stopped broker. Returns its id. The arguments are the options of ``corral recover``."""
+) -> tuple[int, bool]:
+    """Register the logs of one stopped broker. The arguments are the options of ``corral recover``.
+
+    Returns the id of the broker, and whether all its logs were recovered.
+    """
     # Only this operation uses a coordination service that runs beside the broker, so any port will do.
     args = args._replace(zookeeper_port=0) if args.has_own_zookeeper else args
     if new_name is not None:
@@ -66,7 +69,7 @@ async def recover_topics(
                 raise directory.failure
         recovery = Recovery(zookeeper, config, broker_id, logs, Clock().wall_ms(), reporter.info)
         await recovery.run(topics, new_name, partitions or 0)
-    return broker_id
+    return broker_id, recovery.is_complete
 
 
 async def _wait_until_stopped(zookeeper: client.Client, config: BrokerConfig) -> None:

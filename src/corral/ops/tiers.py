@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+import hashlib
+import re
+import tempfile
 from collections import defaultdict
+from dataclasses import dataclass, field
 from random import Random
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from corral import client
 from corral.kafka.controller.placement import place_replicas
+from corral.kafka.controller.topics import check_name
 from corral.kafka.metadata.entity_configs import EntityConfigs
 from corral.kafka.metadata.znodes import (
     BROKERS,
@@ -21,7 +27,7 @@ from corral.kafka.metadata.znodes import (
     state_path,
     topic_path,
 )
-from corral.kafka.tiers.contents import TOPIC, StoredTopic, read_names
+from corral.kafka.tiers.contents import DESCRIPTION, TOPIC, StoredTopic, read_names
 from corral.kafka.tiers.stores import open_store
 from corral.ops.broker_metadata import metadata_client
 from corral.ops.errors import OpsError
@@ -32,8 +38,16 @@ if TYPE_CHECKING:
 
     from corral.kafka.server.config import BrokerConfig
     from corral.kafka.tiers.contents import StoredSegment
-    from corral.kafka.tiers.stores import StoredObject
+    from corral.kafka.tiers.stores import Store, StoredObject
     from corral.ops.reporter import Reporter
+
+_OF_TOPIC: Final = re.compile(r"([^/]+)/([0-9a-f]{32})/")
+_COPY_BYTES: Final = 16 << 20
+_WITHOUT_SETTINGS: Final = StoredTopic(
+    partitions=1,
+    replicas=3,
+    config={"remote.storage.enable": "true", "cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"},
+)
 
 
 def stored_partitions(stored: Iterable[StoredObject]) -> Iterator[tuple[str, str, int, Sequence[StoredSegment]]]:
@@ -49,52 +63,181 @@ def stored_partitions(stored: Iterable[StoredObject]) -> Iterator[tuple[str, str
             yield topic, topic_id, partition, segments
 
 
-async def restore_topics(reporter: Reporter, config: BrokerConfig, wanted: Sequence[str], *, dry_run: bool) -> None:
-    """Create the ``wanted`` topics of the broker's store, or all of them, unless they exist."""
+@dataclass(slots=True)
+class _Stored:
+    """What the store has under one topic name and id."""
+
+    name: str
+    topic_id: str
+    objects: list[StoredObject] = field(default_factory=list)
+
+    def __str__(self) -> str:
+        return f"{self.name} (id {self.topic_id})"
+
+    @property
+    def description(self) -> StoredObject | None:
+        return next((each for each in self.objects if each.name == f"{self.name}/{self.topic_id}/{TOPIC}"), None)
+
+    @property
+    def segments(self) -> dict[int, Sequence[StoredSegment]]:
+        return {index: segments for _, _, index, segments in stored_partitions(self.objects)}
+
+    @property
+    def copy_id(self) -> str:
+        """The id of its copy under another name. A repeated command finds the copy by it."""
+        return "00" + hashlib.sha256(self.topic_id.encode()).hexdigest()[:30]
+
+
+def _stored_topics(store: Store) -> list[_Stored]:
+    """By name; of several with one name, the newest comes first."""
+    found: dict[tuple[str, str], _Stored] = {}
+    for each in store.objects(""):
+        if match := _OF_TOPIC.match(each.name):
+            found.setdefault((match[1], match[2]), _Stored(match[1], match[2])).objects.append(each)
+    topics = [topic for topic in found.values() if topic.description or topic.segments]
+    return sorted(topics, key=lambda topic: (topic.name, -(topic.description or topic.objects[-1]).modified_ms))
+
+
+async def restore_topics(
+    reporter: Reporter, config: BrokerConfig, wanted: Sequence[str], *, dry_run: bool, new_name: str | None = None
+) -> bool:
+    """Create the topics of the broker's store that ``wanted`` has the names or ids of, or all of them.
+
+    ``new_name`` is for a copy of one topic. Returns whether the cluster has all the stored records now.
+    """
     assert config.tiers.remote_log_storage_location is not None
     store = open_store(config.tiers.remote_log_storage_location)
-    found: dict[str, list[tuple[int, bytes, StoredTopic]]] = defaultdict(list)
-    objects = store.objects("")
-    for each in objects:
-        topic, _, rest = each.name.partition("/")
-        topic_id, _, name = rest.partition("/")
-        if name == TOPIC and (not wanted or topic in wanted):
-            described = StoredTopic.decode(each.name, store.get(each.name))
-            found[topic].append((each.modified_ms, bytes.fromhex(topic_id), described))
-    missing = sorted(set(wanted) - found.keys())
-    if missing:
-        raise OpsError(f"the store does not have the topic {missing[0]}")
-    if not found:
+    stored = _stored_topics(store)
+    for name in wanted:
+        if not any(name in (topic.name, topic.topic_id) for topic in stored):
+            raise OpsError(f"the store does not have the topic {name}")
+    if not stored:
         raise OpsError("the store has no topics. Is its disk mounted, and the location right?")
-    # Leader epochs have to go on after those in the records: consumers ignore a leader with a lower one.
-    epochs = {
-        (topic_id, index): max(segment.epoch for segment in segments)
-        for _, topic_id, index, segments in stored_partitions(objects)
-    }
+    chosen = [topic for topic in stored if not wanted or topic.name in wanted or topic.topic_id in wanted]
     async with metadata_client(config) as zookeeper:
+        restore = _Restore(reporter, zookeeper, store, stored, dry_run=dry_run)
+        if new_name is not None:
+            await restore.copy(chosen, new_name)
+        else:
+            for topic in chosen:
+                await restore.in_place(topic, is_named=bool(wanted))
+    return restore.is_complete
+
+
+class _Restore:
+    def __init__(
+        self, reporter: Reporter, zookeeper: client.Client, store: Store, stored: list[_Stored], *, dry_run: bool
+    ) -> None:
+        self._reporter = reporter
+        self._zookeeper = zookeeper
+        self._store = store
+        self._names = {topic.topic_id: topic.name for topic in stored if topic.description}
+        self._dry_run = dry_run
+        self._created: dict[str, str] = {}
+        self.is_complete = True
+
+    def _report_missing(self, message: str) -> None:
+        self.is_complete = False
+        self._reporter.error(message)
+
+    async def _id_in_cluster(self, name: str) -> str | None:
+        try:
+            znode = await self._zookeeper.get(topic_path(name))
+        except client.NoNodeError:
+            return self._created.get(name)
+        return (TopicAssignment.decode(name, znode.data or b"").topic_id or b"").hex()
+
+    async def in_place(self, topic: _Stored, *, is_named: bool) -> None:
+        present, copy_name = await self._id_in_cluster(topic.name), self._names.get(topic.copy_id)
+        if present == topic.topic_id:
+            self._reporter.info(f"{topic.name}: exists already")
+        elif present is None and (topic.description or is_named):
+            await self._create(topic, topic.name, topic.topic_id)
+        elif present is None:
+            self._report_missing(f"{topic}: not restored, because its settings are not stored. Name it to restore it")
+        elif copy_name is not None and await self._id_in_cluster(copy_name) == topic.copy_id:
+            self._reporter.info(f"{topic}: exists already as {copy_name}")
+        elif topic.segments:
+            self._report_missing(
+                f"{topic}: not restored, because another topic has the name; a producer may have created it. "
+                f"Run `corral tiers restore PROPERTIES {topic.topic_id} --as NAME`, or stop the producers, delete the "
+                "other topic and restore again"
+            )
+        else:
+            self._reporter.info(f"{topic}: has no stored records, and another topic has the name")
+
+    async def copy(self, chosen: list[_Stored], name: str) -> None:
+        check_name(name)
+        unused = [topic for topic in chosen if await self._id_in_cluster(topic.name) != topic.topic_id]
+        if len(unused) != 1:
+            listed = ", ".join(map(str, unused)) or "none"
+            raise OpsError(f"--as needs exactly one stored topic that the cluster does not have; there are: {listed}")
+        topic, present = unused[0], await self._id_in_cluster(name)
+        if (earlier := self._names.get(topic.copy_id, name)) != name:
+            raise OpsError(f"{topic} was copied as {earlier} already")
+        if present == topic.copy_id:
+            self._reporter.info(f"{name}: exists already")
+            return
+        if present is not None:
+            raise OpsError(f"the name {name} is in use: choose another one")
+        # Descriptions last, because they declare a segment or a topic complete.
+        for each in () if self._dry_run else sorted(topic.objects, key=lambda each: each.name.endswith(DESCRIPTION)):
+            await asyncio.to_thread(self._copy_object, each, f"{name}/{topic.copy_id}/{each.name.split('/', 2)[2]}")
+        await self._create(topic, name, topic.copy_id)
+
+    def _copy_object(self, source: StoredObject, name: str) -> None:
+        with tempfile.TemporaryFile() as file:
+            for position in range(0, source.size, _COPY_BYTES):
+                file.write(self._store.get(source.name, position, min(_COPY_BYTES, source.size - position)))
+            file.seek(0)
+            self._store.put(name, file)
+
+    async def _create(self, topic: _Stored, name: str, topic_id: str) -> None:
+        segments = topic.segments
+        if (description := topic.description) is not None:
+            described = StoredTopic.decode(description.name, self._store.get(description.name))
+        else:
+            described = _WITHOUT_SETTINGS
+            self._reporter.info(
+                f"{name}: its settings are lost, so it keeps all records. It may have had more partitions"
+            )
+        # Partitions may have been added since the description was written.
+        described = described._replace(partitions=max(described.partitions, max(segments, default=0) + 1))
         racks = {}
-        for text in await zookeeper.get_children(BROKERS):
-            broker_id = int(text)
-            znode = await zookeeper.get(broker_path(broker_id))
+        for broker_id in map(int, await self._zookeeper.get_children(BROKERS)):
+            znode = await self._zookeeper.get(broker_path(broker_id))
             racks[broker_id] = Registration.decode(broker_id, znode.data).rack
-        for topic, versions in sorted(found.items()):
-            # Of several topics with one name, the last one was not deleted.
-            _, identity, described = max(versions, key=lambda version: version[0])
-            if await zookeeper.exists(topic_path(topic)) is not None:
-                reporter.info(f"{topic}: exists already")
-                continue
-            if not dry_run:
-                await _create(zookeeper, topic, identity, described, racks, epochs)
-            reporter.info(f"{topic}: {'would be ' if dry_run else ''}restored, partitions: {described.partitions}")
+        # Leader epochs have to go on after those in the records: consumers ignore a leader with a lower one.
+        epochs = {index: max(each.epoch for each in of_partition) for index, of_partition in segments.items()}
+        if not self._dry_run:
+            await _write_znodes(self._zookeeper, name, bytes.fromhex(topic_id), described, racks, epochs)
+        self._created[name] = topic_id
+        self._reporter.info(
+            f"{name}: {'would be ' if self._dry_run else ''}restored, partitions: {described.partitions}"
+        )
+        for index, of_partition in segments.items():
+            for first, end in _missing_ranges(of_partition):
+                self._report_missing(f"{name}-{index}: the store has lost offsets {first} to {end - 1}")
 
 
-async def _create(
+def _missing_ranges(segments: Sequence[StoredSegment]) -> Iterator[tuple[int, int]]:
+    reached = segments[0].first_offset
+    for segment in segments:
+        if not segment.is_lost:
+            if segment.first_offset > reached:
+                yield reached, segment.first_offset
+            reached = max(reached, segment.end_offset)
+    if reached < (end := max(segment.end_offset for segment in segments)):
+        yield reached, end
+
+
+async def _write_znodes(
     zookeeper: client.Client,
     topic: str,
     topic_id: bytes,
     described: StoredTopic,
     racks: dict[int, str | None],
-    epochs: Mapping[tuple[str, int], int],
+    epochs: Mapping[int, int],
 ) -> None:
     """Write the znodes of a topic that has existed for a while: then its leaders look for records in the store."""
     placed = place_replicas(racks, described.partitions, min(described.replicas, len(racks)), Random())
@@ -105,5 +248,5 @@ async def _create(
         transaction.create(partitions_path(topic))
         for index, replicas in enumerate(placed):
             transaction.create(partition_path(topic, index))
-            state = PartitionState(-1, max(epochs.get((topic_id.hex(), index), 0), 0), replicas, 0)
+            state = PartitionState(-1, max(epochs.get(index, 0), 0), replicas, 0)
             transaction.create(state_path(topic, index), state.encode())

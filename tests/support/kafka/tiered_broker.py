@@ -96,7 +96,7 @@ async def until_answered(client: KafkaConnection, offset: int) -> Any:
                 return fetched
 
 
-async def corral(*arguments: str) -> str:
+async def corral(*arguments: str, status: int = 0) -> str:
     result = await asyncio.to_thread(CliRunner().invoke, command, arguments)
-    assert not result.exit_code, result.output
+    assert result.exit_code == status, result.output
     return result.output

@@ -11,7 +11,7 @@ from corral.cli.combinations import given_options
 from corral.cli.messaging.cluster import cluster_options, explain_errors
 from corral.cli.move.clusters import wait_option
 from corral.cli.options import client_configuration_option, parse_settings
-from corral.cli.output import printable, report_errors
+from corral.cli.output import INCOMPLETE, printable, report_errors
 from corral.cli.progress import progress
 from corral.client import Acl
 from corral.kafka.tiers.stores import StoreError
@@ -28,8 +28,6 @@ if TYPE_CHECKING:
     from corral.cli.messaging.cluster import Cluster
     from corral.kafka.client.properties import ClientProperties
 
-_INCOMPLETE: Final = 3
-"""The exit status when everything possible was done, and something is missing."""
 
 _PATHS_SHOWN: Final = 10
 _BROKER_OPTIONS: Final = "--bootstrap-server --command-config"
@@ -109,7 +107,7 @@ def backup(
     if missing:
         _print_missing(missing)
         click.echo(f"The backup is INCOMPLETE. What it has can be restored with: corral restore {destination}")
-        raise click.exceptions.Exit(_INCOMPLETE)
+        raise click.exceptions.Exit(INCOMPLETE)
     click.echo(f"Every object was read again and is intact. Restore with: corral restore {destination}")
 
 
@@ -201,7 +199,7 @@ def restore(
         _print_warnings(znodes.warnings() if znodes else ())
         _print_missing(missing)
         if dry_run:
-            raise click.exceptions.Exit(_INCOMPLETE if missing else 0)
+            raise click.exceptions.Exit(INCOMPLETE if missing else 0)
         if not yes:
             click.confirm("Write this?", abort=True)
         write_znodes("Znodes", dry_run=False)
@@ -214,7 +212,7 @@ def restore(
             click.echo(f"Restored. Topics: {len(job.topics)}; groups with their offsets: {groups}.")
     if missing or refused:
         click.echo("The restore is INCOMPLETE: see what is missing above.")
-        raise click.exceptions.Exit(_INCOMPLETE)
+        raise click.exceptions.Exit(INCOMPLETE)
 
 
 def _preview(job: TopicRestore) -> None:

@@ -131,6 +131,12 @@ class Recovery:
         self._now_ms = now_ms
         self._report = report
         self._topics = find_topics(logs)
+        self.is_complete = True
+        """False once a log with a claim to be recovered was passed over."""
+
+    def _pass_over(self, message: str) -> None:
+        self.is_complete = False
+        self._report(message)
 
     async def run(self, wanted: Collection[str] = (), new_name: str | None = None, partitions: int = 0) -> None:
         """Recover the topics that ``wanted`` has the names or ids of; all if it is empty.
@@ -150,9 +156,9 @@ class Recovery:
             if await self._zookeeper.exists(f"{TOPIC_DELETIONS}/{topic.name}"):
                 self._report(f"{topic}: skipped, because {TOPIC_DELETIONS}/{topic.name} orders its deletion")
             elif assignment is not None and not _is_same(topic, assignment):
-                self._report(f"{topic}: skipped, because another topic has the name. Use --topic ID --as NAME")
+                self._pass_over(f"{topic}: skipped, because another topic has the name. Use --topic ID --as NAME")
             elif assignment is None and rivals and not topic.in_place:
-                self._report(f"{topic}: skipped, because several topics had the name. Choose with --topic ID")
+                self._pass_over(f"{topic}: skipped, because several topics had the name. Choose with --topic ID")
             else:
                 topic_id = topic.topic_id or (assignment and assignment.topic_id) or _derive_id(topic, topic.name)
                 await self._recover(topic, topic.name, topic_id, partitions)
@@ -219,7 +225,7 @@ class Recovery:
             logs = {}
         for index, path in aside.items():
             if index in logs and logs[index].end_offset:
-                self._report(f"{name}: {path} is left as it is, because {logs[index].directory} has records")
+                self._pass_over(f"{name}: {path} is left as it is, because {logs[index].directory} has records")
                 continue
             if self._logs.find(name, index) is not None:
                 self._logs.keep_aside(name, index)

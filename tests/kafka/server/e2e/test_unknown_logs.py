@@ -122,7 +122,7 @@ def test_the_coordination_service_loses_its_data(tmp_path: Path, caplog: pytest.
         assert f"{stray} is a log that was set aside" in caplog.text
         assert files(logs / "kept-0") == files(stray) == before
 
-        output = await run_recover("--data-dir", tmp_path)
+        output = await run_recover("--data-dir", tmp_path, status=3)
         assert "kept: recovered partitions 0" in output
         assert "another topic has the name" in output
         await run_recover("--data-dir", tmp_path, "--topic", "taken", "--as", "earlier")

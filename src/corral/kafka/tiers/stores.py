@@ -33,6 +33,7 @@ _TIMEOUT_S: Final = 30
 _DELETED_AT_ONCE: Final = 1000
 """The most that S3 takes."""
 _MISSING: Final = ("404", "NoSuchKey", "NotFound")
+_CHECKSUMS: Final = "request_checksum_calculation"
 _READ_ATTEMPTS: Final = 3
 _CREATE_ATTEMPTS: Final = 3
 
@@ -230,10 +231,17 @@ def _raise_unless_missing(error: OSError) -> None:
 
 
 def _add_content_md5(request: Any, **_: object) -> None:
-    """Since version 1.36, boto3 sends another checksum with DeleteObjects. Older servers insist on this one."""
-    digest = hashlib.md5(request.body, usedforsecurity=False).digest()
+    """Since version 1.36, boto3 sends other checksums. Older servers insist on this one."""
+    body, md5 = request.body, hashlib.md5(usedforsecurity=False)
+    if hasattr(body, "read"):
+        start = body.tell()
+        while chunk := body.read(_CHUNK_BYTES):
+            md5.update(chunk)
+        body.seek(start)
+    else:
+        md5.update(body or b"")
     del request.headers["Content-MD5"]
-    request.headers["Content-MD5"] = base64.b64encode(digest).decode("ascii")
+    request.headers["Content-MD5"] = base64.b64encode(md5.digest()).decode("ascii")
 
 
 class Bucket:
@@ -252,15 +260,22 @@ class Bucket:
                 # Imported here because it takes longer than the start of a broker.
                 import boto3
                 from botocore.config import Config
+                from botocore.session import get_session
 
+                session = get_session()
+                # Several stores refuse the CRC trailers that boto3 sends by default. All of them verify Content-MD5.
+                is_chosen = f"AWS_{_CHECKSUMS.upper()}" in os.environ or _CHECKSUMS in session.get_scoped_config()
+                uses_md5 = _CHECKSUMS in Config.OPTION_DEFAULTS and not is_chosen
                 config = Config(
                     connect_timeout=_TIMEOUT_S,
                     read_timeout=_TIMEOUT_S,
                     retries={"mode": "standard", "max_attempts": 3},
                     max_pool_connections=32,
+                    **({_CHECKSUMS: "when_required"} if uses_md5 else {}),
                 )
-                self._client = boto3.session.Session().client("s3", config=config)
-                self._client.meta.events.register("before-sign.s3.DeleteObjects", _add_content_md5)
+                self._client = boto3.session.Session(botocore_session=session).client("s3", config=config)
+                for operation in ("DeleteObjects", *(("PutObject", "UploadPart") if uses_md5 else ())):
+                    self._client.meta.events.register(f"before-sign.s3.{operation}", _add_content_md5)
             return self._client
 
     def _ask(self, action: str, call: Callable[[Any], Any]) -> Any:

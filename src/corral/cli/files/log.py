@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import logging
+from itertools import filterfalse
 from pathlib import Path
 from typing import Any
 
 import click
 
 from corral.cli.options import existing_file
-from corral.cli.output import print_error, print_json, report_storage_errors, write_line
+from corral.cli.output import print_error, print_json, report_errors, report_storage_errors, write_line
 from corral.jute.primitives import JuteError
+from corral.kafka.protocol.primitives import ProtocolError
+from corral.kafka.records.json_lines import format_record
 from corral.ops.datadir.log_check import check_log, logs_in, read_header
 from corral.ops.datadir.log_repair import LogRepair, truncate_log
 from corral.ops.datadir.log_text import decode_at, transaction_line, transaction_object
+from corral.ops.datadir.segment_records import SegmentRecords, is_segment, partition_in
 from corral.ops.reporter import Reporter
 from corral.system.errors import StorageError
 from corral.zookeeper.storage.files import VERSION_DIRECTORY, list_logs, list_lookalikes
@@ -38,13 +42,19 @@ def log() -> None:
 @log.command()
 @click.argument("paths", nargs=-1, required=True, type=click.Path(exists=True, path_type=Path))
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object on each line, with data in base64.")
-def dump(paths: tuple[Path, ...], as_json: bool) -> None:
+@click.option("--open-transactions", is_flag=True, help="Of segments, also print transactions that do not end in them.")
+def dump(paths: tuple[Path, ...], as_json: bool, open_transactions: bool) -> None:
     """Print every transaction in FILES, or in all logs in DIRECTORIES.
 
-    Damage is reported on standard error, with exit status 1.
+    Of a broker's segment files, such as those that it has set aside, print the records as `corral topic produce --json`
+    reads them, without aborted transactions. Damage is reported on standard error, with exit status 1.
     """
     damaged = False
-    for path in paths:
+    segments = [path.resolve() for path in paths if is_segment(path)]
+    for directory in dict.fromkeys(path.parent for path in segments):
+        with report_errors(OSError, ProtocolError):
+            damaged |= _dump_segments([path for path in segments if path.parent == directory], open_transactions)
+    for path in filterfalse(is_segment, paths):
         with report_storage_errors():
             for file in logs_in(path) if path.is_dir() else (path,):
                 damaged |= _dump_json(file) if as_json else _dump_text(file)
@@ -118,6 +128,26 @@ def chop(file: Path, zxid: int, output: Path | None) -> None:
     with report_storage_errors():
         count = truncate_log(file, zxid, target)
     write_line(f"{target}: {count} transactions, the last one {zxid:#x}")
+
+
+def _dump_segments(paths: list[Path], open_transactions: bool) -> bool:
+    """Print the records of one partition. Returns whether there is damage."""
+    partition = partition_in(paths[0].parent)
+    if partition is None:
+        raise click.ClickException(f"{paths[0]}: put the file into a directory that is named TOPIC-PARTITION")
+    damages: list[str] = []
+    records = SegmentRecords(paths, damages.append, open_transactions=open_transactions)
+    for record in records:
+        click.echo(format_record(*partition, record), nl=False)
+    for damage in damages:
+        print_error(damage)
+    if records.aborted:
+        print_error(f"Records of aborted transactions are left out: {records.aborted}")
+    if records.undecided:
+        print_error(
+            f"Records of transactions without an end are left out, see --open-transactions: {records.undecided}"
+        )
+    return bool(damages)
 
 
 def _dump_text(path: Path) -> bool:

@@ -3,7 +3,7 @@
 
 /* The same number stands in `corral/system/native.py`. To be raised in both with each change of what Python sees:
  * functions, arguments, results, and the slots that are read. */
-enum { INTERFACE = 26 };
+enum { INTERFACE = 27 };
 
 static struct PyModuleDef definition = {
     PyModuleDef_HEAD_INIT,

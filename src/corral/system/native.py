@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from types import ModuleType
 
-INTERFACE: Final = 26
+INTERFACE: Final = 27
 """The same number stands in ``native/module.c``; see there."""
 
 

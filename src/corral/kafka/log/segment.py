@@ -25,6 +25,8 @@ from corral.system.native import NATIVE
 
 NO_TIMESTAMP: Final = -1
 _READ_ENDS_MAX: Final = 8
+_NEAR_BYTES: Final = 32 << 10
+"""Scanning the headers of this many bytes is quicker than a search in the index."""
 _SCAN_BYTES: Final = 4096
 """Read at once while looking for a batch: with small batches it holds the headers of several."""
 
@@ -440,7 +442,7 @@ class Segment:
         """
         if limit >= self.size:
             return self.size, None
-        known = self.offset_index.count_until(limit, column=1)
+        known = self.offset_index.count_until(limit, column=1) if limit - start > _NEAR_BYTES else 0
         if known:
             start = max(start, self.offset_index.get(known - 1)[1])
         found = find_batch(self.file(), start, self.size, NO_OFFSET, limit)

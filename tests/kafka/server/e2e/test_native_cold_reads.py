@@ -172,6 +172,28 @@ def test_a_follower_catches_up_from_the_disk(tmp_path: Path, monkeypatch: pytest
     run(test())
 
 
+def test_records_that_were_found_before_a_change_of_leaders_are_not_sent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def test() -> None:
+        async with filled_broker(tmp_path) as (services, client):
+            disk, request = Disk(monkeypatch), request_of(0, 0, 0)
+            partition = services.broker.replicas.find("t", 0)
+            request.topics[0].partitions[0].current_leader_epoch = partition.leader_epoch
+            await client.ask(request_of(0), 12)
+            disk.reads_in_threads = 0
+            disk.is_spinning.clear()
+            cold = asyncio.ensure_future(client.ask(request, 12))
+            await until(lambda: disk.reads_in_threads)
+            partition.leader_epoch += 1
+            disk.is_spinning.set()
+            first, _, last = (await cold).responses[0].partitions
+            assert (first.error_code, first.records) == (ErrorCode.FENCED_LEADER_EPOCH, b"")
+            assert last.records
+
+    run(test())
+
+
 def test_downloaded_records_may_leave_the_cache(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
         async with tiered_broker.tiered_broker(tmp_path) as services, await KafkaConnection.open(services) as client:

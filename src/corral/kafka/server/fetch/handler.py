@@ -370,6 +370,7 @@ class Fetch:
             return
         for position in self._session.woken:
             position.is_idle = False
+        self._reader.refuse_outdated()
         self._stop()
         then()
 

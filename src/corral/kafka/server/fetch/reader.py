@@ -109,6 +109,17 @@ class FetchReader:
             for position, result in self.results
         ]
 
+    def refuse_outdated(self) -> None:
+        """Drop records that were found in an earlier turn under another leader. Their log may have been truncated."""
+        only_leader = self._request.replica_id >= 0
+        for index, (position, result) in enumerate(self.results):
+            if not result.records.size or position.partition is None:
+                continue
+            if code := position.partition.reader_error(position.wanted.leader_epoch, only_leader=only_leader):
+                self.results[index] = position, refuse(position.wanted, code)
+                self.size -= result.records.size
+                self.is_complete = True
+
     def _attempt(self, position: Position, *, counts_only: bool) -> tuple[FetchedPartition, int]:
         """The result for a partition, and the bytes that are there but not in it. Raises NotCachedError."""
         context, wanted = self._context, position.wanted

@@ -13,13 +13,17 @@ from corral.kafka.log.checkpoints import read_identities
 from corral.kafka.metadata.registration import remove_registration
 from corral.kafka.security.znode_acls import broker_acl, warn_while_exposed
 from corral.kafka.server.broker import Broker
+from corral.kafka.server.full_disks import live_znodes, make_room, sharing_disk
+from corral.system.disk.lock import DirectoryLock
 from corral.system.host import Machine
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
+    from pathlib import Path
 
     from corral.kafka.monitor.admin_port import AdminPort
     from corral.kafka.server.config import BrokerConfig
+    from corral.kafka.server.full_disks import OpenZnodes, ReadZnode
     from corral.kafka.server.network.connection import Connection
     from corral.kafka.server.quorum import Quorum
     from corral.system.metrics.exposition import Metric
@@ -123,8 +127,35 @@ class Services:
         ).start()
         return self._client
 
+    async def _make_room(self, open_znodes: OpenZnodes, beside: Path | None = None) -> None:
+        """Free space on full disks; with ``beside``, only on the disk of that directory."""
+        directories = self.config.storage.directories
+        chosen = directories if beside is None else sharing_disk(directories, beside)
+        await make_room(chosen, self.config, self._machine or Machine(), open_znodes)
+
+    async def _stored_znodes(self, data_dir: Path, data_log_dir: Path) -> ReadZnode:
+        """Reads from the files of a coordination service that has no space to start."""
+        # Imported here because a broker with zookeeper.connect starts sooner without them.
+        from corral.jute.owner import OwnerRules
+        from corral.zookeeper.storage.files import VERSION_DIRECTORY
+        from corral.zookeeper.storage.recovery import recover
+
+        snapshots, logs = data_dir / VERSION_DIRECTORY, data_log_dir / VERSION_DIRECTORY
+        with DirectoryLock(snapshots):
+            tree = recover(snapshots, logs, OwnerRules(), filesystem=(self._machine or Machine()).filesystem).tree
+
+        async def read(path: str) -> bytes:
+            znode = tree.nodes.get(path.encode())
+            return b"" if znode is None else znode.data or b""
+
+        return read
+
     async def _start(self) -> None:
+        if self.coordination is not None:
+            own = self.coordination.config
+            await self._make_room(lambda: self._stored_znodes(own.data_dir, own.data_log_dir), own.data_log_dir)
         zookeeper = await self.connect()
+        await self._make_room(lambda: live_znodes(zookeeper))
         if self.coordination is not None:
             # A broker that was killed took its coordination service with it, and so its session has not expired.
             for identity in filter(None, read_identities(self.config.storage.directories)):

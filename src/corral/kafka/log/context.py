@@ -46,6 +46,8 @@ class LogContext:
     """Syncs a truncated log in a thread, if asked with its directory's checkpoints. Then calls the function."""
     failed: Callable[[Path, StorageError], None] = _ignore
     """Called with the directory of a log that met an error of its disk."""
+    full_directories: set[Path] = field(default_factory=set)
+    """Log directories that take no records of producers and leaders, because their reserve is used."""
     has_flush_ms: bool = False
     """Whether a log has ever had ``flush.ms``. Until then no timer has to look at every log."""
 

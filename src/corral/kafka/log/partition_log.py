@@ -167,8 +167,8 @@ class PartitionLog:
         """Topics can be reconfigured at any time."""
         self._config: LogConfig = config
         self._rules: BatchRules = BatchRules(config)
-        self.waits_for_disk: bool = config.flush_messages < LONG_MAX
-        """Whether records may have to be synced before they are acknowledged."""
+        self.waits_for_disk: bool = config.flush_messages < LONG_MAX or self.is_disk_full
+        """Whether records may have to wait for a sync or for space. The C extension then leaves appends to Python."""
         self._context.has_flush_ms |= config.flush_ms < LONG_MAX
         self._roll_age_ms: int = draw_roll_age(self._config, self._context.random)
 
@@ -181,6 +181,12 @@ class PartitionLog:
     def context(self) -> LogContext:
         """What the log shares with the others of its broker."""
         return self._context
+
+    @property
+    def is_disk_full(self) -> bool:
+        """Whether only coordinators may append for now."""
+        full = self._context.full_directories
+        return bool(full) and self.directory.parent in full
 
     @property
     def filesystem(self) -> FileSystem:
@@ -519,7 +525,7 @@ class PartitionLog:
             if self.gap_offset is not None and self.end_offset <= self.gap_offset:
                 # Otherwise a power failure could bring the later segments back, without the note of the gap.
                 self.filesystem.sync_directory(self.directory)
-                self._forget_gap(self.end_offset)
+                self._forget_gap(min(KnownDamage.read(self.directory).accepted_end, self.end_offset))
         except (StorageError, OSError) as error:
             raise self.disk_failed(error, "truncate the log") from error
 

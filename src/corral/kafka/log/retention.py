@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import logging
 from itertools import islice, zip_longest
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
+from corral.kafka.log.config import LogConfig
 from corral.kafka.log.files import LOG
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.log.segment import Segment
@@ -24,7 +25,29 @@ class Expired(NamedTuple):
     reason: str
 
 
-def expired_segments(log: PartitionLog, now_ms: int, limit: int | None = None) -> list[Expired]:
+class Retained(Protocol):
+    """What retention needs to know of a log."""
+
+    config: LogConfig
+    start_offset: int
+    end_offset: int
+    high_watermark: int
+    copied_end: int
+
+    @property
+    def segments(self) -> tuple[Segment, ...]: ...
+    @property
+    def size(self) -> int: ...
+
+
+def report_deletion(expired: Expired) -> None:
+    """Log that a segment is deleted, and why."""
+    segment, end, reason = expired
+    figures = segment.base_offset, end - 1, segment.size
+    logger.info("%s: deleting offsets %d to %d, %d bytes: %s", segment.path(LOG), *figures, reason)
+
+
+def expired_segments(log: Retained, now_ms: int, limit: int | None = None) -> list[Expired]:
     """The oldest segments that retention removes, at most ``limit``.
 
     A segment stays while it has records above the high watermark. Compacted topics lose only the segments before their
@@ -79,15 +102,8 @@ def retain(log: PartitionLog, now_ms: int, limit: int | None = None) -> int:
     if expired:
         if expired[-1].segment is log.segments[-1]:
             log.roll(now_ms)
-        for segment, end, reason in expired:
-            logger.info(
-                "%s: deleting offsets %d to %d, %d bytes: %s",
-                segment.path(LOG),
-                segment.base_offset,
-                end - 1,
-                segment.size,
-                reason,
-            )
+        for each in expired:
+            report_deletion(each)
         log.delete_segments([each.segment for each in expired])
     if len(expired) != limit:
         _warn_of_future(log, now_ms)

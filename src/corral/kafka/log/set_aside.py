@@ -28,7 +28,9 @@ log = logging.getLogger(__name__)
 
 DEFAULT_MAX_BYTES: Final = 10 << 30
 _ROUTINE_SHARE: Final = 10
-"""Routine truncations get a tenth of the space."""
+"""Routine truncations get a tenth of the limit, and at most a tenth of the disk."""
+_SMALLEST_DISK_BYTES: Final = 10 << 20
+"""Even on a smaller disk, a tenth has to hold a batch of the default maximum size."""
 _ROUTINE_FILES_MAX: Final = 10_000
 """Each failover can leave a small file for each partition."""
 _CHUNK_BYTES: Final = 1 << 20
@@ -138,12 +140,14 @@ class SetAside:
 
     def evict(self, log_directory: Path, filesystem: FileSystem) -> None:
         """Delete what exceeds the limit. Raises OSError."""
+        disk_bytes = max(filesystem.space(log_directory)[1] or self.max_bytes, _SMALLEST_DISK_BYTES)
+        routine_room = min(self.max_bytes, disk_bytes) // _ROUTINE_SHARE
         with self._lock:
-            if not self._excess(log_directory):
+            if not self._excess(log_directory, routine_room):
                 return
             self._forget_deleted(log_directory)
             files = self._files[log_directory]
-            for path, kept in self._excess(log_directory).items():
+            for path, kept in self._excess(log_directory, routine_room).items():
                 file = files.pop(path)
                 log.log(
                     logging.ERROR if file.kind is Kind.COMMITTED else logging.WARNING,
@@ -157,13 +161,13 @@ class SetAside:
                 else:
                     remove_if_present(path, filesystem)
 
-    def _excess(self, log_directory: Path) -> dict[Path, int]:
+    def _excess(self, log_directory: Path, routine_room: int) -> dict[Path, int]:
         """The files that do not fit, each with the number of bytes that it keeps."""
         files, sizes = self._files[log_directory], self._sizes(log_directory)
-        room, routine_room = self.max_bytes, self.max_bytes // _ROUTINE_SHARE
+        room = self.max_bytes
         if sizes.total() <= room and sizes[Kind.TRUNCATED] <= routine_room and len(files) <= _ROUTINE_FILES_MAX:
             return {}
-        excess = {}
+        excess: dict[Path, int] = {}
         for kind in reversed(Kind):
             paths = sorted((path for path in files if files[path].kind is kind), key=lambda path: files[path].age)[::-1]
             if kind is Kind.DAMAGED:

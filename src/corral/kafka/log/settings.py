@@ -42,6 +42,8 @@ class ManagerSettings:
         "log.set.aside.max.bytes", Whole(0, LONG_MAX, decimal_only=True), DEFAULT_MAX_BYTES
     )
     """The space in each log directory for records that replication or recovery has cut from logs."""
+    log_dir_reserve_bytes: int = setting("log.dir.reserve.bytes", Whole(0, LONG_MAX, decimal_only=True), 128 << 20)
+    """The space that each log directory holds back for a start on a full disk; at most a sixteenth of the disk."""
     replica_alter_log_dirs_io_max_bytes_per_second: int = setting(
         "replica.alter.log.dirs.io.max.bytes.per.second", _TIME, LONG_MAX
     )

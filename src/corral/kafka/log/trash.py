@@ -24,12 +24,12 @@ class Trash:
         due_ms = self._clock.monotonic_ms() + delay_ms
         self._paths += [(due_ms, path) for path in paths]
 
-    def due(self) -> Iterator[Path]:
-        """Take out what has to be deleted now."""
+    def due(self, short_of_space: Sequence[Path] = ()) -> Iterator[Path]:
+        """Take out what has to be deleted now. In directories that are ``short_of_space``, that is everything."""
         now_ms = self._clock.monotonic_ms()
         for _ in range(len(self._paths)):
             due_ms, path = self._paths.popleft()
-            if due_ms > now_ms:
+            if due_ms > now_ms and not any(map(path.is_relative_to, short_of_space)):
                 self._paths.append((due_ms, path))
             else:
                 yield path

@@ -14,6 +14,7 @@ from corral.kafka.log.files import LOG, OpenFile, file_name
 from corral.kafka.log.flushing import Flush
 from corral.kafka.log.segments import find_cut
 from corral.kafka.log.set_aside import Kind, copy_durably, unused_name
+from corral.kafka.log.space import check_room
 from corral.system.disk.filesystem import remove_if_present
 from corral.system.errors import StorageError, as_storage_error, is_disk_full
 
@@ -104,6 +105,7 @@ class Truncation:
             Flush([each.path(LOG) for each in self._whole], [self._directory.parent], 0, 0, 0, filesystem).run()
             if self._divided is not None:
                 source, start, end = self._divided
+                check_room(self._directory, end - start, filesystem)
                 path = unused_name(self._directory / file_name(self._first_cut, LOG), self._kind)
                 copy_durably(OpenFile(filesystem, source), start, end, path, filesystem, lambda: self._is_cancelled)
                 if path.exists():

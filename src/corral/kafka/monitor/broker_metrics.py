@@ -315,6 +315,10 @@ def storage_metrics(broker: Broker) -> Iterator[Metric]:
         size.append(Sample(found.f_blocks * found.f_frsize, labels))
     yield Metric("corral_storage_free_bytes", GAUGE, free, "Space that is left on the disk of a log directory.")
     yield Metric("corral_storage_size_bytes", GAUGE, size, "Size of the disk of a log directory.")
+    full = [Sample(len(broker.logs.full_directories))]
+    yield Metric(
+        "corral_storage_full_directories", GAUGE, full, "Log directories that refuse records for lack of space."
+    )
     aside = broker.logs.set_aside
     kept = sum((aside.sizes(directory.path) for directory in broker.logs.directories), Counter[Kind]())
     for name, metric_type, counts, meaning in (

@@ -331,6 +331,10 @@ class Fetcher:
                 end = _common_end(partition.log, *result.diverging_epoch)
                 # This also forgets an epoch without records, or the leader would name the same place again.
                 self._truncate(partition, end, "the leader's log differs from here on")
+            elif len(result.records) and partition.log.is_disk_full:
+                # Retention needs the high watermark, here and on the leader, so the fetching goes on.
+                partition.replicate(b"", result.high_watermark, result.start_offset, self._clock.wall_ms())
+                self._hold(partition, _HOLD_MAX_MS, is_urgent=False)
             else:
                 partition_log = partition.log
                 before = partition_log.end_offset, partition_log.start_offset

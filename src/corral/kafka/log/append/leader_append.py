@@ -40,6 +40,8 @@ def append_admitted(
                 append_time = earlier.timestamp if header.has_log_append_time else -1
                 return Appended(earlier.first_offset, earlier.last_offset, append_time, True)
 
+    if origin is Origin.CLIENT:
+        _check_space(log)
     first = log.end_offset
     last = first + header.last_offset_delta
     _store(log, batch, header, first, last, marker, leader_epoch, now_ms)
@@ -57,10 +59,16 @@ def append_admitted_copy(log: PartitionLog, admitted: Admitted, leader_epoch: in
             ErrorCode.INVALID_RECORD,
             f"The batch has the offsets {first} to {last}, and the log ends at {log.end_offset}",
         )
+    _check_space(log)
     if not log.size and first > log.end_offset:
         log.restart_at(first)
     _store(log, batch, header, first, last, None, leader_epoch, now_ms)
     return Appended(first, last, -1, False)
+
+
+def _check_space(log: PartitionLog) -> None:
+    if log.is_disk_full:
+        raise AppendError(ErrorCode.KAFKA_STORAGE_ERROR, "The disk of the partition is full")
 
 
 def _store(

@@ -17,7 +17,8 @@ from corral.kafka.log.retention import newest_ms
 from corral.kafka.log.segment import Segment
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.system.disk.filesystem import remove_if_present
-from corral.system.errors import DiskError, StorageError, as_storage_error
+from corral.system.errors import DiskError, StorageError, as_storage_error, is_disk_full
+from corral.system.repeated_warnings import RateLimitedLog
 
 if TYPE_CHECKING:
     from corral.kafka.log.dirs.directory import LogDirectory
@@ -234,6 +235,7 @@ class Cleaner:
         self._logs = logs
         self._clock = clock
         self._worker = worker
+        self._limited_log = RateLimitedLog(clock, log)
         self._choose_again = choose_again
         self._cleaning: Cleaning | None = None
         self._current: PartitionLog | None = None
@@ -324,7 +326,9 @@ class Cleaner:
         def finish() -> None:
             # Errors do not count if the partition was deleted meanwhile.
             if failure and self._logs.is_open(opened):
-                if isinstance(failure[0], DiskError):
+                if is_disk_full(failure[0]):
+                    self._limited_log.warn("space", "%s; the log is compacted when there is more space", failure[0])
+                elif isinstance(failure[0], DiskError):
                     self._logs.disk_failed(opened.directory, failure[0])
                 elif isinstance(failure[0], StorageError):
                     log.error("%s; the log is not compacted until the broker is started again", failure[0])

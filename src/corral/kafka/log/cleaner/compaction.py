@@ -16,6 +16,7 @@ from __future__ import annotations
 import time
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -37,6 +38,7 @@ from corral.kafka.log.producer_state import transaction_index
 from corral.kafka.log.producer_state.producers import read_marker
 from corral.kafka.log.producer_state.transaction_index import AbortedTransaction
 from corral.kafka.log.segment import NO_OFFSET, Segment, read_headers
+from corral.kafka.log.space import check_room
 from corral.kafka.records.batch import (
     CODEC_MASK,
     CONTROL,
@@ -272,8 +274,10 @@ class Compaction:
                     kept = self._keep(header, batch, out)
                     if kept is not None:
                         out.append(kept)
-        finally:
             out.close()
+        except Exception:
+            out.discard()
+            raise
         return out.segment
 
     def _keep_in_bulk(self, out: _Output, file: OpenFile, position: int, size: int, first: BatchHeader) -> int:
@@ -376,7 +380,15 @@ class _Output:
     def _write(self) -> None:
         batches, self._unwritten = self._unwritten, bytearray()
         if batches:
+            check_room(self._directory, len(batches), self._filesystem)
             self.segment.append_batches(batches, self._index_interval)
+
+    def discard(self) -> None:
+        """Give the space back."""
+        self.segment.release()
+        with suppress(OSError):
+            for path in self.segment.paths:
+                self._filesystem.unlink(path)
 
     def close(self) -> None:
         """Write the indexes and sync everything."""

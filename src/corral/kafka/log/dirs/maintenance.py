@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.log.config import LONG_MAX
 from corral.kafka.log.dirs.directory import LogDirectory
+from corral.kafka.log.dirs.reserve import Reserve
 from corral.kafka.log.dirs.schedule import Schedule, Steps
 from corral.kafka.log.retention import retain
 from corral.system.errors import StorageError, as_storage_error
@@ -40,6 +41,7 @@ class Maintenance:
         self._clock = clock
         self._flushing: dict[PartitionLog, bool] = {}
         """Logs that are being synced. True: more was written meanwhile that has to be synced, too."""
+        self._renewing: set[LogDirectory] = set()
         self._schedule = Schedule()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -61,7 +63,7 @@ class Maintenance:
             (self._checkpoint_high_watermarks, high_watermarks_ms, now_ms + high_watermarks_ms),
             (self._flush_old, min(settings.log_flush_scheduler_interval_ms, _CHECK_MS), now_ms),
             (self._expire_producers, producers_ms, now_ms + producers_ms),
-            (self._empty_trash, _CHECK_MS, now_ms),
+            (self._free_space, _CHECK_MS, now_ms),
             (reload, _CHECK_MS, now_ms),
         ):
             self._schedule.add(begin, period_ms, first_ms)
@@ -156,10 +158,55 @@ class Maintenance:
                 self.flush_soon(each)
             yield
 
-    # Other tasks
+    # Space
 
-    def _empty_trash(self) -> Steps:
-        for path in self._trash.due():
+    def hold_reserve(self, directory: LogDirectory) -> None:
+        """Write the reserve of a directory whose logs were just opened, or note that it is full. Raises OSError."""
+        if (reserve := self._reserve(directory)).is_due:
+            reserve.renew()
+        self._note_space(self._reserve(directory))
+
+    def _reserve(self, directory: LogDirectory) -> Reserve:
+        return Reserve(directory.path, self._logs.settings.log_dir_reserve_bytes, self._context.filesystem)
+
+    def _note_space(self, reserve: Reserve) -> None:
+        full = self._context.full_directories
+        if reserve.is_used == (reserve.directory in full):
+            return
+        if reserve.is_used:
+            full.add(reserve.directory)
+            log.error(
+                "%s is full: it takes no records until %d bytes are free. If retention does not free them, lower it, "
+                "delete topics or files that were set aside, or enlarge the disk",
+                *(reserve.directory, reserve.size * 3 // 2),
+            )
+        else:
+            full.remove(reserve.directory)
+            log.warning("%s has space again, and takes records", reserve.directory)
+        for _, opened in self._logs:
+            # This also chooses the path of appends.
+            opened.config = opened.config
+
+    def _is_short_of_space(self, directory: LogDirectory) -> bool:
+        """Look at the disk of a directory, and have its reserve written if that is due."""
+        if directory.failure is not None or directory in self._renewing:
+            return False
+        try:
+            reserve = self._reserve(directory)
+        except OSError:
+            # The next checkpoint shows whether the disk has failed.
+            return False
+        self._note_space(reserve)
+        if reserve.is_due:
+            self._renewing.add(directory)
+            self._logs.run_in_thread(directory, reserve.renew, partial(self._renewing.discard, directory))
+        return reserve.is_space_low
+
+    def _free_space(self) -> Steps:
+        short = [directory.path for directory in self._logs.directories if self._is_short_of_space(directory)]
+        if short:
+            self.hasten(self._retain)
+        for path in self._trash.due(short):
             directory = next(each for each in self._logs.directories if each.path in path.parents)
             if directory.failure is None:
                 self._logs.run_in_thread(directory, partial(self._trash.remove, path), lambda: None)
@@ -188,6 +235,8 @@ class Maintenance:
         if count and self._logs.on_shortened is not None:
             self._logs.on_shortened(opened)
         return count
+
+    # Other tasks
 
     def _expire_producers(self) -> Steps:
         now_ms = self._clock.wall_ms()

@@ -92,6 +92,7 @@ class LogManager:
             set_aside=self.set_aside,
             failed=self.log_failed,
         )
+        self.full_directories = self._context.full_directories
         self._logs: dict[PartitionKey, PartitionLog] = {}
         self._trash = Trash(self._filesystem, self._machine.clock)
         self.on_flushed: Callable[[PartitionLog], None] | None = None
@@ -130,6 +131,7 @@ class LogManager:
             try:
                 directory.open(broker_id, cluster_id)
                 self._load_logs(directory)
+                self._maintenance.hold_reserve(directory)
                 usable += 1
             except (DiskError, OSError) as failed:
                 if is_shortage(failed):
@@ -393,7 +395,7 @@ class LogManager:
         allowed = [directory for directory in usable if directory.path not in self.cordoned] or usable
         directory = self._wanted_directories.pop(key, None)
         if directory is None or directory not in allowed:
-            directory = min(allowed, key=lambda candidate: len(candidate.logs))
+            directory = min(allowed, key=lambda each: (each.path in self.full_directories, len(each.logs)))
         path = directory.path / "{}-{}".format(*key)
         with self._using(directory, path):
             directory.forget(key)
@@ -483,6 +485,8 @@ class LogManager:
         opened = self._logs.get(key)
         if directory.path in self.cordoned and key not in directory.logs:
             raise CordonedError("the directory is in cordoned.log.dirs", directory.path)
+        if directory.path in self.full_directories and key not in directory.logs:
+            raise StorageError("the disk is full", directory.path)
         if opened is None:
             self._wanted_directories[key] = directory
             return False

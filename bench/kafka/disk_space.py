@@ -1,0 +1,133 @@
+"""Whether a broker keeps its disk from filling by compaction, and gets out of a full one."""
+
+import shutil
+import subprocess
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from bench.harness import report
+from bench.harness.bench import Bench, say
+from bench.harness.brokers import Broker, BrokerSide, ask, chosen_sides, running_broker, until
+from bench.harness.errors import BenchError
+from bench.harness.processes import cpu_seconds
+from bench.harness.report import Section, Table
+from corral.kafka.log.checkpoints import CLEANED_OFFSETS, read_offsets
+from corral.kafka.protocol.messages.data import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
+from corral.kafka.records.batch import Record, build_batch
+
+_TOPIC = "filled"
+_PARTITIONS = 1000
+_PER_REQUEST = 10
+_KEYS = 100
+_RECORDS = 800
+"""In each batch. Two batches do not fit into one segment."""
+_BATCHES = 3
+_VALUE = bytes(1000)
+_SEGMENTS = "log.segment.bytes=1048576\n"
+_DISK_MB = 40
+_RETENTION_BYTES = 4_000_000
+_LIMIT_S = 300.0
+_POLL_S = 0.25
+
+
+def measure_compaction(bench: Bench) -> list[Section]:
+    """How long the compaction of many partitions goes on after the last write."""
+    sides = chosen_sides(bench)
+    rounds = [[_compact(bench, side) for side in sides] for _ in range(bench.rounds)]
+    table = Table(("", *(side.name for side in sides)))
+    titles = "partitions compacted", "writing, s", "done after the last write, s", "CPU for both, s"
+    for row, title in enumerate(titles):
+        table.rows.append((title, *(report.spread(run[row] for run in runs) for runs in zip(*rounds, strict=True))))
+    how = (
+        f"{_PARTITIONS:,} compacted partitions get {_BATCHES * len(_batch()) / 1e6:.1f} MB each, with {_KEYS} keys, in "
+        f"segments of 1 MiB. The cleaner has its default settings; {report.turns(bench.rounds)}."
+    )
+    return [Section("Many compacted partitions", how, [table])]
+
+
+def _compact(bench: Bench, side: BrokerSide) -> tuple[float, ...]:
+    with running_broker(bench, side, _SEGMENTS) as broker:
+        broker.create_topic(_TOPIC, _PARTITIONS, cleanup_policy="compact")
+        batch = _batch()
+        begun_s, cpu_s = time.monotonic(), cpu_seconds(broker.process.pid)
+        for first in [*range(0, _PARTITIONS, _PER_REQUEST)] * _BATCHES:
+            refused: Sequence[int] = range(first, first + _PER_REQUEST)
+            while refused := _produce(broker, refused, batch):
+                if time.monotonic() > begun_s + _LIMIT_S:
+                    raise BenchError(f"{side.name} refuses records for partition {refused[0]}")
+                time.sleep(_POLL_S)
+        written_s, done = time.monotonic(), 0
+        while done < _PARTITIONS and time.monotonic() < written_s + _LIMIT_S:
+            time.sleep(_POLL_S)
+            ends = read_offsets(broker.log_directory / CLEANED_OFFSETS).values()
+            done = sum(end >= (_BATCHES - 1) * _RECORDS for end in ends)
+        say(f"{side.name}: {done} partitions are compacted")
+        return done, written_s - begun_s, time.monotonic() - written_s, cpu_seconds(broker.process.pid) - cpu_s
+
+
+def measure_full_disk(bench: Bench) -> list[Section]:
+    """A start with a lower retention, after the broker has filled its disk. Mounting one needs root."""
+    sides = chosen_sides(bench)
+    table = Table(("", *(side.name for side in sides)))
+    table.rows.append(("half of the disk is free, and a record is taken", *(_restart(bench, side) for side in sides)))
+    how = (
+        f"A producer fills a tmpfs of {_DISK_MB} MB until the broker ends. "
+        f"It is started again with log.retention.bytes={_RETENTION_BYTES}."
+    )
+    return [Section("A full disk", how, [table])]
+
+
+def _restart(bench: Bench, side: BrokerSide) -> str:
+    with _small_disk(bench) as disk:
+        if disk is None:
+            return "not measured: cannot mount"
+        settings = f"{_SEGMENTS}log.dirs={disk}/logs\n{side.session_timeout(6)}"
+        with running_broker(bench, side, settings) as broker:
+            broker.create_topic(_TOPIC, 1)
+            batch = _batch()
+            until(lambda: not _produce(broker, [0], batch))
+            with suppress(OSError):
+                for _ in range(10 * _DISK_MB):
+                    _produce(broker, [0], batch)
+            # Until its registration has expired.
+            time.sleep(10)
+            broker.kill()
+            with (broker.log_directory.parent / "1.properties").open("a") as properties:
+                properties.write(f"log.retention.bytes={_RETENTION_BYTES}\n")
+            begun_s = time.monotonic()
+            broker.start()
+            while broker.process.poll() is None and time.monotonic() < begun_s + _LIMIT_S:
+                usage = shutil.disk_usage(disk)
+                with suppress(OSError):
+                    if usage.free > usage.used and broker.accepts(_TOPIC, 0):
+                        return f"after {time.monotonic() - begun_s:.1f} s"
+                time.sleep(_POLL_S)
+            return f"not in {_LIMIT_S:g} s" if broker.process.poll() is None else "never: it ends again"
+
+
+@contextmanager
+def _small_disk(bench: Bench) -> Iterator[Path | None]:
+    with bench.directory() as place:
+        mount = ["mount", "-t", "tmpfs", "-o", f"size={_DISK_MB}m", "corral-bench", str(place)]
+        if subprocess.run(mount, capture_output=True, check=False).returncode:
+            yield None
+            return
+        try:
+            yield place
+        finally:
+            subprocess.run(["umount", str(place)], check=True)
+
+
+def _batch() -> bytes:
+    now_ms = int(time.time() * 1000)
+    return bytes(build_batch([Record(index, now_ms, b"%d" % (index % _KEYS), _VALUE) for index in range(_RECORDS)]))
+
+
+def _produce(broker: Broker, partitions: Sequence[int], batch: bytes) -> list[int]:
+    """Returns the partitions that have refused the batch."""
+    data = [PartitionProduceData(index=index, records=batch) for index in partitions]
+    request = ProduceRequest(acks=1, timeout_ms=30_000, topic_data=[TopicProduceData(name=_TOPIC, partition_data=data)])
+    response = ask(broker.port, request, 8, ProduceResponse)
+    return [each.index for each in response.responses[0].partition_responses if each.error_code]

@@ -23,6 +23,7 @@ from bench.kafka import (
     churn,
     compaction,
     controller,
+    disk_space,
     fetching,
     journals,
     messaging,
@@ -79,6 +80,8 @@ _MEASUREMENTS: dict[str, Callable[[Bench, Million], list[Section]]] = {
     "churn": lambda bench, _: churn.measure(bench),
     "messaging-size": lambda bench, _: messaging_size.measure(bench),
     "compaction": lambda bench, _: compaction.measure(bench),
+    "compacted-partitions": lambda bench, _: disk_space.measure_compaction(bench),
+    "full-disk": lambda bench, _: disk_space.measure_full_disk(bench),
     "validation": lambda bench, _: validation.measure(bench),
     "moving": lambda bench, _: moving.measure(bench),
     "stalls": lambda bench, _: stalls.measure(bench),
@@ -89,6 +92,8 @@ _ROUNDS = 5
 _FEWER_ROUNDS = {
     "messaging-size": 1,
     "compaction": 1,
+    "compacted-partitions": 1,
+    "full-disk": 1,
     "moving": 1,
 }
 _SPARE_FILES = 200

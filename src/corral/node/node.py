@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import functools
 import logging
+from contextlib import AsyncExitStack, suppress
 from typing import TYPE_CHECKING, Final
 
 from corral import client
+from corral.kafka.server.full_disks import live_znodes
 from corral.node.cluster_identity import check_changed_controllers, join_cluster
 from corral.node.quorum_client import QuorumClient
 from corral.node.startup import read_storage
@@ -16,8 +18,11 @@ from corral.system.errors import StorageError
 from corral.system.host import Machine
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from corral.kafka.monitor.admin_port import AdminPort
     from corral.kafka.server.config import BrokerConfig
+    from corral.kafka.server.full_disks import ReadZnode
     from corral.node.member_settings import MemberSettings
     from corral.system.program import Program
 
@@ -53,6 +58,8 @@ class Node(Services):
         self.quorum = self._quorum = QuorumClient.of_node(self.config, self._storage.cluster_id, self._host)
         if self._storage.member is not None:
             await check_changed_controllers(self.settings, self._storage, self._host)
+            if self._runs_broker:
+                await self._make_room_for_controller(self._storage.member.directory)
             self._storage.record_voters(self._host.filesystem)
             self.member = self._make_member(self._storage.member)
             await self.member.start()
@@ -62,6 +69,20 @@ class Node(Services):
         except (Exception, asyncio.CancelledError):
             await self._stop_controller()
             raise
+
+    async def _make_room_for_controller(self, directory: Path) -> None:
+        """Retention gets its settings from the other controllers if they have a quorum, else from this one's files."""
+
+        async def open_znodes() -> ReadZnode:
+            if not self.settings.is_only_controller:
+                with suppress(client.ConnectionLoss):
+                    others = await self._quorum.make_client(_WARNING_INTERVAL_S, heartbeat=False).start()
+                    stack.push_async_callback(others.close)
+                    return await live_znodes(others)
+            return await self._stored_znodes(directory, directory)
+
+        async with AsyncExitStack() as stack:
+            await self._make_room(open_znodes, directory)
 
     async def start_without_broker(self, *, accepts_loss: bool) -> client.Client:
         """Start for a recovery. With ``accepts_loss``, a controller without metadata may begin a new cluster."""

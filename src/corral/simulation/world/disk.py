@@ -276,6 +276,10 @@ class Disk(FileSystem):
 
     # The calls of a file system
 
+    def space(self, path: Path) -> tuple[int, int]:
+        sizes = (capacity for volume, capacity in self._capacities.items() if path.is_relative_to(volume))
+        return self._room(path), next(sizes, 0)
+
     def page_cache_id(self, path: Path) -> str:
         return f"{self._attic.parent.name}/boot-{self._power_losses}"
 

@@ -88,6 +88,11 @@ class FileSystem:
         """Create the directory and its missing parents. :func:`sync_path` makes them durable."""
         os.makedirs(path, mode=0o750, exist_ok=True)  # noqa: PTH103 - as above
 
+    def space(self, path: Path) -> tuple[int, int]:
+        """The free bytes and the size of the file system of ``path``. The size is 0 if neither is known."""
+        found = os.statvfs(path)
+        return found.f_bavail * found.f_frsize, found.f_blocks * found.f_frsize
+
     def page_cache_id(self, path: Path) -> str:
         """An id that changes whenever a reboot or a new mount may have dropped unsynced writes under ``path``.
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import hashlib
+import io
 import json
 import os
 import shutil
@@ -214,7 +215,7 @@ def test_a_folder_that_cannot_be_listed_is_an_error(tmp_path: Path, monkeypatch:
             Folder(tmp_path).objects("")
 
 
-def test_a_bucket_sends_content_md5_with_deletions(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_bucket_sends_content_md5_and_no_other_checksum_with_uploads(monkeypatch: pytest.MonkeyPatch) -> None:
     class SentError(Exception):
         pass
 
@@ -231,3 +232,9 @@ def test_a_bucket_sends_content_md5_with_deletions(monkeypatch: pytest.MonkeyPat
     (request,) = sent.value.args
     assert request.headers["Content-MD5"] == base64.b64encode(hashlib.md5(request.body).digest())
     assert b"content-md5" in request.headers["Authorization"]
+    bucket._connect().meta.events.register("before-send.s3.PutObject", intercept)
+    with pytest.raises(SentError) as sent:
+        bucket.put("name", io.BytesIO(b"records"))
+    headers = sent.value.args[0].headers
+    assert headers["Content-MD5"] == base64.b64encode(hashlib.md5(b"records").digest())
+    assert not [name for name in headers if "checksum" in name.lower() or "trailer" in name.lower()]

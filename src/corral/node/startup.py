@@ -81,7 +81,7 @@ def read_storage(config: BrokerConfig, node: NodeSettings, *, accepts_loss: bool
         return NodeStorage(cluster_id, None, takeover, directories, node.node_id, has_run, has_joined)
     directory = node.metadata_directory / QUORUM_DATA
     stored = QuorumRecord.read(directory)
-    epoch, refusal = _stored_epoch(directory), None
+    epoch, refusal = stored_epoch(directory), None
     try:
         record = choose_record(node, stored, takeover, epoch)
     except ChangedVotersError as error:
@@ -150,7 +150,7 @@ def stored_cluster_id(node_id: int, directories: Sequence[Path]) -> str | None:
     return cluster_id
 
 
-def _stored_epoch(directory: Path) -> int | None:
+def stored_epoch(directory: Path) -> int | None:
     """The last epoch in which the controller has led or followed; None if it has no data, -1 if it is unknown."""
     try:
         return int((directory / VERSION_DIRECTORY / CURRENT_EPOCH).read_bytes())

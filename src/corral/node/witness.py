@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from corral.node.member import Member
+from corral.node.startup import stored_epoch
+
+if TYPE_CHECKING:
+    from corral.node.status import MemberStatus
 
 
 class Witness(Member):
@@ -16,3 +22,7 @@ class Witness(Member):
         except BaseException:
             await self.stop()
             raise
+
+    def status(self) -> MemberStatus:
+        """With an epoch, so that empty voters report the other list, and not a loss of the metadata."""
+        return super().status()._replace(epoch=stored_epoch(self._settings.directory) or 0)

@@ -77,6 +77,24 @@ def test_other_static_voters_are_refused_and_dynamic_ones_are_the_way(tmp_path: 
     asyncio.run(scenario())
 
 
+@pytest.mark.parametrize("is_restarted_first", [True, False])
+def test_a_single_static_voter_gets_others(tmp_path: Path, is_restarted_first: bool) -> None:
+    async def scenario() -> None:
+        async with Nodes(tmp_path, (1, 2, 3)) as nodes:
+            await begin(nodes, 1)
+            set_voters(nodes, 1, 2, 3)
+            for node_id in (1, 2, 3) if is_restarted_first else (3, 2, 1):
+                await nodes.stop(*nodes.running.keys() & {node_id})
+                await nodes.start(node_id, waits=False)
+                await until_warned(nodes, node_id)
+            await until_whole(nodes, 1, 2, 3)
+            await nodes.stop(1)
+            set_voters(nodes, 1)
+            await is_refused(nodes, 1, "belongs to the voters")
+
+    asyncio.run(scenario())
+
+
 def test_a_longer_list_without_a_leader_can_be_taken_back(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with Nodes(tmp_path, (1, 2, 3)) as nodes:

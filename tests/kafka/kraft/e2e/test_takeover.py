@@ -238,6 +238,25 @@ def test_a_broker_refuses_a_controller_on_a_wrong_volume(tmp_path, volume):
     run(serves(recovers=True))
 
 
+def test_a_formatted_voter_does_not_help_a_lagging_one_to_import(tmp_path, caplog):
+    ports = {node_id: free_port() for node_id in (1, 2, 3)}
+    formatted, lagging, newest = (Node(tmp_path, node_id, "controller", ports, topic("t")) for node_id in ports)
+    write_segment(newest.logs, topic("committed"), offset=4)
+    format_again(formatted, ports)
+    takeover("--if-needed", formatted, lagging, newest)
+    caplog.set_level("INFO")
+
+    async def test():
+        async with AsyncExitStack() as stack:
+            first = asyncio.gather(*(stack.enter_async_context(node.running()) for node in (formatted, lagging)))
+            await until(lambda: "waiting for a majority of the voters to import" in caplog.text)
+            services = await stack.enter_async_context(newest.running())
+            await first
+            assert await services.quorum.zookeeper.exists("/brokers/topics/committed")
+
+    run(test())
+
+
 def test_an_init_container_passes_on_every_volume(tmp_path):
     node = Node(tmp_path)
     shutil.rmtree(node.logs)

@@ -28,6 +28,7 @@ _SETTINGS = "offsets.topic.num.partitions=1\ntransaction.state.log.num.partition
 
 
 class _Case(NamedTuple):
+    name: str
     title: str
     topic: str
     batches: Callable[[int], Iterator[bytearray]]
@@ -56,10 +57,10 @@ def _transactions(now_ms: int) -> Iterator[bytearray]:
 
 
 _CASES = (
-    _Case("commits of one group", OFFSETS, partial(_commits, 1)),
-    _Case("commits of 50,000 groups", OFFSETS, partial(_commits, 50_000)),
-    _Case("transactional commits and their markers", OFFSETS, _transactional_commits),
-    _Case("states of 1,000 transactional ids", TRANSACTIONS, _transactions),
+    _Case("commits", "commits of one group", OFFSETS, partial(_commits, 1)),
+    _Case("groups", "commits of 50,000 groups", OFFSETS, partial(_commits, 50_000)),
+    _Case("markers", "transactional commits and their markers", OFFSETS, _transactional_commits),
+    _Case("transactions", "states of 1,000 transactional ids", TRANSACTIONS, _transactions),
 )
 
 
@@ -68,6 +69,8 @@ def measure(bench: Bench) -> list[Section]:
     sides = chosen_sides(bench)
     table = Table(("CPU for the load, ms", *(side.name for side in sides)))
     for case in _CASES:
+        if bench.works and case.name not in bench.works:
+            continue
         segment = bytearray()
         for offset, batch in enumerate(case.batches(int(time.time() * 1000))):
             batch[:8], batch[12:16] = offset.to_bytes(8), bytes(4)  # what a leader assigns: offset and leader epoch

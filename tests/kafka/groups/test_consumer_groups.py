@@ -369,3 +369,21 @@ def test_a_member_that_was_given_up_meanwhile_gets_no_partitions() -> None:
     other = Client(groups, "other", ["t"])
     settle(groups, [other])
     assert len(other.owned) == 2
+
+
+@pytest.mark.parametrize("outage_ms", [50_000, 700_000], ids=["member expires", "group expires"])
+def test_no_member_is_told_what_the_next_coordinator_would_not_know(outage_ms: int) -> None:
+    groups = Groups()
+    assert Client(groups, "old", ["t"]).beat() == 0
+    groups.journal.error = ErrorCode.COORDINATOR_NOT_AVAILABLE
+    groups.pass_time(outage_ms)
+    join = Client(groups, "new", ["t"]).message()
+    for _ in range(2):
+        assert groups.call("consumer_group_heartbeat", join, 1).error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE
+    groups.journal.error, groups.journal.is_slow = ErrorCode.NONE, True
+    answers = [groups.start("consumer_group_heartbeat", join, 1) for _ in range(2)]
+    assert answers == [[], []]
+    groups.journal.finish()
+    assert [each.error_code for (each,) in answers] == [0, 0]
+    groups.restart()
+    assert list(groups.coordinator.registry.find("g").members) == ["new"]

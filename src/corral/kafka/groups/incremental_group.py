@@ -81,6 +81,8 @@ class IncrementalGroup(Group, Generic[Member, Item]):
         self.target: dict[str, frozenset[Item]] = {}
         self._assignment_timestamp = 0
         self._is_stored = True
+        self._waiting: list[Callable[[ErrorCode], None]] | None = None
+        """What to call when the last write has ended; None if it has."""
 
     # What kinds of groups add
 
@@ -167,19 +169,29 @@ class IncrementalGroup(Group, Generic[Member, Item]):
     # Storage
 
     def save(self, records: list[StoredRecord], done: Callable[[ErrorCode], None]) -> None:
-        """Write what has changed. After a failure memory is ahead of the journal, so the next write has everything."""
-        if not records:
-            done(ErrorCode.NONE)
-            return
+        """Write what has changed. Even without a change, ``done`` succeeds only when the whole group is replicated.
+
+        After a failure memory is ahead of the journal, so the next call writes everything.
+        """
         if not self._is_stored:
             # Deletions first: a key that is deleted here may belong to a member that has come back.
             records = [record for record in records if record[1] is None] + self.all_records()
             self._is_stored = True
+        if not records:
+            if self._waiting is None:
+                done(ErrorCode.NONE)
+            else:
+                self._waiting.append(done)
+            return
+        waiting = self._waiting = [done]
 
         def stored(error: ErrorCode) -> None:
+            if self._waiting is waiting:
+                self._waiting = None
             if error:
                 self._is_stored = False
-            done(error)
+            for each in waiting:
+                each(error)
 
         self._context.write(self.group_id, records, stored)
 

@@ -28,6 +28,8 @@ class Shard:
         self.groups: dict[str, Group] = {}
         self.transactions: dict[int, set[str]] = {}
         """The groups to which open transactions have committed offsets, by producer id."""
+        self.tombstones: dict[str, dict[bytes, object | None]] = {}
+        """By group, the keys whose deletion is not replicated: each with its write, or None if that has failed."""
 
 
 class GroupRegistry:
@@ -81,8 +83,32 @@ class GroupRegistry:
         return list(chain.from_iterable(shard.groups for shard in self.shards.values() if not shard.is_loading))
 
     def write(self, group_id: str, records: Sequence[StoredRecord], done: Callable[[ErrorCode], None]) -> None:
-        """Store records of a group, see :meth:`append`."""
-        self.append(group_id, [encode_record(record) for record in records], done)
+        """Store records of a group, see :meth:`append`.
+
+        Tombstones that have failed are repeated first. Else the next coordinator would bring back members that have
+        left, even if the group was deleted or has changed its protocol since.
+        """
+        shard = self.shards.get(self.partition_of(group_id)) or Shard()
+        tombstones = shard.tombstones.setdefault(group_id, {})
+        encoded: list[tuple[bytes, bytes | None]] = [(key, None) for key, write in tombstones.items() if write is None]
+        encoded += map(encode_record, records)
+        for key, value in encoded:
+            tombstones.pop(key, None)
+            if value is None:
+                tombstones[key] = encoded
+
+        def stored(error: ErrorCode) -> None:
+            for key, _ in encoded:
+                if tombstones.get(key) is encoded:
+                    if error:
+                        tombstones[key] = None
+                    else:
+                        del tombstones[key]
+            if not shard.tombstones.get(group_id):
+                shard.tombstones.pop(group_id, None)
+            done(error)
+
+        self.append(group_id, encoded, stored)
 
     def append(
         self, group_id: str, records: Sequence[tuple[bytes, bytes | None]], done: Callable[[ErrorCode], None]

@@ -118,7 +118,8 @@ class Member(KafkaClient):
         coordinator = await self.routes.coordinator(GROUP)
         sent_at = self.now
         answer = await coordinator.ask(self._make_heartbeat(self._epoch), ConsumerGroupHeartbeatResponse)
-        if answer.error_code in _FENCED:
+        # Without this member, the group may have become classic, or have been deleted.
+        if answer.error_code in _FENCED or (answer.error_code == ErrorCode.GROUP_ID_NOT_FOUND and self._epoch):
             return False
         if answer.error_code:
             if not self.routes.passes(answer.error_code):

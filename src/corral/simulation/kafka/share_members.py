@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages import configs, share_groups
+from corral.kafka.protocol.messages import common, configs, share_groups
 from corral.kafka.records.batch import BatchHeader, read_records
 from corral.simulation.kafka.client import KafkaClient
 from corral.simulation.kafka.invariants import Invariant
@@ -115,7 +115,7 @@ class ShareMember(KafkaClient):
             max_records=50,
             batch_size=50,
             topics=self._topics(partition, []),
-            forgotten_topics_data=[share_groups.TopicIdPartitions(topic_id=self.routes.topic_id, partitions=others)],
+            forgotten_topics_data=[common.TopicIdPartitions(topic_id=self.routes.topic_id, partitions=others)],
         )
         found = await self._ask_in_session(leader, request, share_groups.ShareFetchResponse)
         if found is None:

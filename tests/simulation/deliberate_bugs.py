@@ -24,6 +24,7 @@ from corral.simulation.zookeeper import workload
 from corral.simulation.zookeeper.invariants import Invariant
 from corral.simulation.zookeeper.run import Scenario
 from corral.zookeeper.quorum import forwarded_writes, learner
+from corral.zookeeper.quorum.divergence import Divergence
 from corral.zookeeper.quorum.election.algorithm import Election
 from corral.zookeeper.quorum.election.vote import Notification, Role, Vote
 from corral.zookeeper.quorum.history import History, HistoryOnDisk, PromiseOnDisk, apply
@@ -557,7 +558,20 @@ def replies_overtake_each_other(patch: Patch) -> None:
     patch.setattr(Connection, "answer_write", hasty)
 
 
+def empty_voter_votes(patch: Patch) -> None:
+    """A voter that has lost its disk votes like any other, as Apache's does."""
+    look = Election.look
+    patch.setattr(Election, "look", lambda self, zxid, epoch, now, standing: look(self, zxid, epoch, now))
+
+
+def losing_history_deleted(patch: Patch) -> None:
+    """A learner drops what its leader lacks."""
+    patch.setattr(Divergence, "set_aside", lambda self, zxid: None)
+
+
 BUGS = (
+    Bug(empty_voter_votes, ("outage", "kill"), 300, Invariant.PRIMARY_INTEGRITY, seconds=4.0, clients=1),
+    Bug(losing_history_deleted, ("outage", "kill"), 300, Invariant.SET_ASIDE, seconds=4.0, clients=1),
     Bug(acknowledged_before_fsync, (*POWER, "slow disk"), 5, Invariant.DURABLE_ACK, pause_s=0.03),
     Bug(log_never_synced, POWER, 5, Invariant.DURABLE_ACK),
     Bug(page_cache_believed, ("failing disk",), 5, Invariant.PROCESS_CONSISTENCY, pause_s=0.03),

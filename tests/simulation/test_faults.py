@@ -14,10 +14,8 @@ from corral.simulation.world.disk import Disk
 from corral.simulation.world.loop import Loop, Timeline
 from corral.simulation.world.network import Network
 from corral.simulation.zookeeper.damage import draw_damage
-from corral.simulation.zookeeper.operations import Operator
 from corral.simulation.zookeeper.run import Scenario, Verdict, simulate
 from corral.system.errors import StorageError
-from corral.zookeeper.quorum.leader.term import Leader
 from corral.zookeeper.storage import recovery
 from corral.zookeeper.storage.txnlog import read_from
 from tests.support.zookeeper.log_entries import write_log
@@ -29,16 +27,15 @@ def sound(verdict: Verdict) -> Counter[str]:
     return verdict.counts
 
 
-def test_what_the_disk_has_spoiled_is_refused_and_the_member_comes_back_empty() -> None:
+def test_what_the_disk_has_spoiled_is_noticed_and_the_member_rejoins() -> None:
     counts = sound(simulate(1, Scenario(servers=3, seconds=8, kinds=("bad sector", "kill"))))
-    assert counts["damage refused"] > 0
-    assert counts["came back empty"] > 0
+    assert counts["starts incomplete"] > 0
 
 
 def test_members_are_restarted_by_operators_and_lose_their_disks() -> None:
     counts = sound(simulate(1, Scenario(servers=3, observers=1, seconds=8, kinds=("rolling restart", "lose a disk"))))
     assert counts["rolling restart finished"] > 0
-    assert counts["came back empty"] > 0
+    assert counts["fault: lose a disk"] > 0
     assert counts["sync: SNAP"] > 0
 
 
@@ -104,18 +101,3 @@ def test_a_snapshot_that_is_passed_over_though_it_is_needed_is_noticed(monkeypat
     scenario = Scenario(servers=3, seconds=12, kinds=kinds)
     # The first seed is one that found it.
     assert any(simulate(seed, scenario).violations for seed in (10, *range(80)))
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(400)
-def test_a_member_that_comes_back_empty_too_early_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A leader is there, but perhaps nobody else has what the lost one had acknowledged."""
-
-    def is_there(self: Operator, leader: object, without: object) -> bool:
-        return bool(leader.peer is not None and isinstance(leader.peer.term, Leader) and leader.peer.term.server)  # type: ignore[attr-defined]
-
-    monkeypatch.setattr(Operator, "_has_all", is_there)
-    kinds = ("lose a disk", "slow disk", "partition")
-    scenario = Scenario(servers=3, seconds=12, kinds=kinds, pause_s=0.03)
-    # The first seed is one that found it.
-    assert any(simulate(seed, scenario).violations for seed in (12, *range(40)))

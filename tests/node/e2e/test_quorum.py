@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
 from pathlib import Path
 
 import pytest
@@ -46,13 +47,13 @@ async def rounds_of_discovery(nodes: Nodes, node_id: int) -> None:
     await until(lambda: len(rounds) >= 3 or nodes.running[node_id].peer is not None)
 
 
-def test_a_lost_disk_does_not_elect_a_voter_that_lags(tmp_path: Path) -> None:
+@pytest.mark.parametrize("accepts_loss", [False, True])
+def test_a_lost_disk_does_not_elect_a_voter_that_lags(tmp_path: Path, accepts_loss: bool) -> None:
     async def scenario() -> None:
         async with Nodes(tmp_path, (0, 256, 3000)) as nodes:
             for node_id in nodes.controllers:
                 nodes.write(node_id, nodes.voters(0, 256, 3000))
-            await nodes.start(0, 256)
-            await nodes.start(3000)
+            await nodes.start(0, 256, 3000)
             await nodes.until_served(3000)
             await nodes.stop(3000)
             await put(nodes, 0, "/committed")
@@ -60,9 +61,13 @@ def test_a_lost_disk_does_not_elect_a_voter_that_lags(tmp_path: Path) -> None:
             await nodes.stop(256)
             await nodes.start(3000, 0, waits=False)
             await until(lambda: (peer := nodes.running[0].peer) and "for server 256, because" in peer.waiting)
+            if accepts_loss:
+                command = shlex.split(nodes.running[0].peer.waiting.split("`")[1])
+                assert CliRunner().invoke(corral, command[1:]).exit_code == 0
+                await nodes.until_served(0, 3000)
             await nodes.start(256)
             await nodes.until_served(0, 256, 3000)
-            assert all(has(nodes, node_id, "/committed") for node_id in nodes.running)
+            assert all(has(nodes, node_id, "/committed") != accepts_loss for node_id in nodes.running)
             with pytest.raises(QuorumError, match="static"):
                 await nodes.running[256].quorum.remove_voter(0)
 

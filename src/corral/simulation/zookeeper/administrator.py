@@ -93,7 +93,7 @@ class Administrator(Worker):
         member, sid = self._members[line.server_id], line.server_id
         part = "voter" if line.is_participant else "observer"
         if sid not in ensemble.members:
-            if member.is_out_of_service and not member.is_empty:
+            if member.is_out_of_service:
                 member.ensemble = Ensemble({**ensemble.members, sid: line})
                 member.is_out_of_service = False
             member.start()

@@ -1,4 +1,4 @@
-"""Chooses damage to the files of a member: a bit that flips in a log or snapshot, or a sector that a snapshot loses.
+"""Chooses damage to the files of a member: a flipped bit, a lost sector, a lost end, or a lost file.
 
 Logs lose no sectors, because a lost sector looks like a write that never finished.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from corral.simulation.world.disk import Damage
-from corral.zookeeper.storage.files import list_logs, list_snapshots
+from corral.zookeeper.storage.files import ACCEPTED_EPOCH, CURRENT_EPOCH, LINEAGE, list_logs, list_snapshots
 from corral.zookeeper.storage.txnlog import LogReader
 from corral.zookeeper.storage.txnlog.ending import SECTOR_BYTES
 
@@ -42,6 +42,18 @@ def draw_damage(directory: Path, is_durable: Callable[[Path], bool], chance: ran
         if content[start : start + SECTOR_BYTES].strip(b"\0")
     ]
     return Damage(path, chance.choice(sectors), bytes(SECTOR_BYTES)) if sectors else None
+
+
+def draw_loss(directory: Path, is_durable: Callable[[Path], bool], chance: random.Random) -> Damage | None:
+    """Choose a file that is removed or cut short; None if there is none."""
+    newest = [each.path for files in (list_logs(directory), list_snapshots(directory)) for each in files[-1:]]
+    small = directory / chance.choice((ACCEPTED_EPOCH, CURRENT_EPOCH, LINEAGE))
+    files = [path for path in (*newest, small) if path.exists() and is_durable(path)]
+    if not files:
+        return None
+    path = chance.choice(files)
+    used = 0 if path == small else len(path.read_bytes().rstrip(b"\0"))
+    return Damage(path, chance.randrange(used or 1), b"", removes=chance.random() < 0.4)
 
 
 def _records(log: Path) -> list[int]:

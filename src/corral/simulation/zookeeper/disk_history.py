@@ -6,10 +6,10 @@ from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from corral.jute.checksums import adler32
+from corral.system.errors import StorageError
 from corral.zookeeper.storage.files import (
     ACCEPTED_EPOCH,
     CURRENT_EPOCH,
-    VERSION_DIRECTORY,
     LogFile,
     list_logs,
     list_snapshots,
@@ -18,8 +18,7 @@ from corral.zookeeper.storage.files import (
 from corral.zookeeper.storage.txnlog.format import FRAME, FRAME_AND_ZXID, HEADER, MARK
 
 if TYPE_CHECKING:
-    from corral.simulation.world.computer import Computer
-    from corral.zookeeper.quorum.peer import Peer
+    from corral.simulation.zookeeper.member import Member
 
 _LAST: Final = 1 << 63
 
@@ -27,9 +26,9 @@ _LAST: Final = 1 << 63
 class History:
     """The files of a member. The newest log is read only from where the last look ended."""
 
-    def __init__(self, member: Computer[Peer]) -> None:
+    def __init__(self, member: Member) -> None:
         self._member = member
-        self._directory = member.data_directory / VERSION_DIRECTORY
+        self._directory = member.snapshots
         self._life = 0
         self._log: LogFile | None = None
         self._read_to = 0
@@ -89,14 +88,17 @@ class History:
 
     def _epoch(self, name: str) -> int:
         path = self._directory / name
-        number = read_number(path)
+        try:
+            number = read_number(path)
+        except StorageError:
+            return -1
         return -1 if number is None or not self._member.disk.is_durable(path) else number
 
     def _look(self, zxid: int) -> None:
         """Read the log further, up to ``zxid`` if possible."""
         if self._log is not None and self._read_on(self._log) >= zxid:
             return
-        for each in list_logs(self._directory)[-2:]:
+        for each in list_logs(self._member.logs)[-2:]:
             if self._log is None or each > self._log:
                 self._log, self._read_to = each, len(HEADER)
                 self._unsure.clear()
@@ -123,7 +125,7 @@ class History:
         return self._durable
 
 
-def end_of_history(member: Computer[Peer]) -> int:
+def end_of_history(member: Member) -> int:
     """The last zxid that a running member has, committed or not."""
     assert member.program is not None
     on_disk, recent = History(member).last_zxid(), member.program.history.recent

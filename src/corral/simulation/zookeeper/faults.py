@@ -22,7 +22,7 @@ rarely."""
 
 
 class EnsembleNemesis(Nemesis[Member]):
-    """Draws the faults of an ensemble. The ``operator`` restarts members and replaces disks."""
+    """Draws the faults of an ensemble. The ``operator`` restarts members."""
 
     files = FILES
 
@@ -49,7 +49,8 @@ class EnsembleNemesis(Nemesis[Member]):
             "full disk": (self._fill_disk, 1),
             "failing disk": (self._fail_syncs, 1),
             "bad sector": (self._spoil, 3),
-            "lose a disk": (self._lose_disk, 1),
+            "lose a disk": (self._outage_of_one, 3),
+            "outage": (self._outage, 4),
             "clock": (self._jump_clock, 1),
             "drift": (self._drift, 0),
             "kill client": (self._kill_client, 2),
@@ -64,12 +65,9 @@ class EnsembleNemesis(Nemesis[Member]):
         self._operator.rest()
         super().stop()
 
-    def restart_later(self, computer: Member) -> None:
-        """Start a member again after a while; one that has found damage on its disk gets an empty disk."""
-        if computer.refuses:
-            self._operator.replace(computer)
-        else:
-            super().restart_later(computer)
+    def plan_outage(self, within_s: float) -> None:
+        """Let an outage of all members happen, whichever kinds of faults were drawn."""
+        self._timeline.after(self._chance.uniform(within_s / 4, within_s), self._outage)
 
     def _spoil(self) -> bool:
         """Damage a file while the member is down or while it runs.
@@ -77,21 +75,12 @@ class EnsembleNemesis(Nemesis[Member]):
         In the second case kill it soon, so that it reads.
         """
         member = self._draw_computer()
-        if not self._operator.may_lose(member):
-            return False
         if self._chance.random() < 0.6:
             self._chance.choice((member.kill, member.lose_power))()
-        damage = draw_damage(member.data_directory / VERSION_DIRECTORY, member.disk.is_durable, self._chance)
+        directory = self._chance.choice(member.volumes) / VERSION_DIRECTORY
+        damage = draw_damage(directory, member.disk.is_durable, self._chance)
         if damage is None:
             return False
-        self._operator.has_lost(member)
-        member.spoil(damage)
+        member.suffer_damage(damage)
         self._later(member.kill)
-        return True
-
-    def _lose_disk(self) -> bool:
-        member = self._draw_computer()
-        if not self._operator.may_lose(member):
-            return False
-        self._operator.replace(member)
         return True

@@ -72,7 +72,8 @@ class Invariant(StrEnum):
         "PrimaryIntegrity",
         "A leader has everything that was committed in older epochs before it proposes anything.",
     )
-    DAMAGE = "Damage", "A member that needs damaged data notices it, and reports file and offset."
+    DAMAGE = "Damage", "A member that has lost synced data notices it, unless its disk is an old copy."
+    SET_ASIDE = "SetAside", "A member whose history loses against another one sets it aside."
     DIGEST = "Digest", "Trees after the same transaction have the same digest."
 
     # What the history is
@@ -107,7 +108,7 @@ class Invariant(StrEnum):
 
     PROGRAM = "Program", "No program fails by itself, ends without a fault of its disk, or breaks the protocol."
     REPLICAS = "Replicas", "In the end all members hold the same data, and it is what the history leads to."
-    LIVENESS = "Liveness", "After all repairs every member serves, and every client can write and read."
+    LIVENESS = "Liveness", "Members serve when an intact quorum or all are back. In the end all clients succeed."
 
 
 class Broke(Protocol):

@@ -60,7 +60,7 @@ class Ledger:
         """Log entries by zxid. Some may be unknown, if only snapshots contain their results."""
         self.digests: dict[int, int] = {}
         """Digests of the tree after some of the transactions."""
-        self._epoch = 0
+        self.epoch = 0
         """The newest epoch that has begun."""
         self._holes: list[tuple[int, int]] = []
         self._views: dict[int, _View] = {}
@@ -121,7 +121,7 @@ class Ledger:
                     f"{member!r} leads epoch {term.epoch} from {reached:#x}, but {self.last_zxid:#x} is committed",
                 )
             self._take_inherited(member, zxid)
-            self._epoch = term.epoch
+            self.epoch = term.epoch
         position = bisect_right(self.order, zxid) - 1
         at = self.order[position] if position >= 0 else 0
         if zxid & _COUNTER and at != zxid and not self._is_in_hole(zxid):
@@ -155,7 +155,7 @@ class Ledger:
         for each, entry in inherited:
             if each > zxid:
                 break
-            if each >> 32 < self._epoch:
+            if each >> 32 < self.epoch:
                 # Not committed when that epoch began: it stayed in the log of a member whose tree came from a leader.
                 continue
             self._append(member, each, entry)

@@ -5,16 +5,21 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from corral.simulation.world.computer import Computer
+from corral.simulation.world.disk import Fate
+from corral.simulation.zookeeper.damage import draw_damage, draw_loss
 from corral.simulation.zookeeper.disk_history import History
 from corral.simulation.zookeeper.invariants import Invariant
+from corral.zookeeper.quorum.election.vote import Standing
 from corral.zookeeper.quorum.peer import Peer
+from corral.zookeeper.storage.files import VERSION_DIRECTORY, list_logs
 
 if TYPE_CHECKING:
     import random
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
     from pathlib import Path
     from typing import Any
 
+    from corral.simulation.world.computer import Mishap
     from corral.simulation.world.disk import Damage
     from corral.simulation.world.network import Host
     from corral.simulation.world.trace import Trace
@@ -55,7 +60,55 @@ class Member(Computer[Peer]):
         self._config = config
         self._limits: dict[str, Any] = {"init_limit": init_limit, "sync_limit": sync_limit}
         self._durable_zxid = 0
-        """The last zxid that was durably on its disk when that was damaged, unless the program ran then."""
+        """The last zxid that it had served and had on its disk when it died."""
+        self.volumes = tuple(dict.fromkeys((config.data_dir, config.data_log_dir)))
+        self.snapshots = config.data_dir / VERSION_DIRECTORY
+        self.logs = config.data_log_dir / VERSION_DIRECTORY
+        self.on_serving: list[Callable[[Member], None]] = []
+        """Checkers that get the member whenever it begins to serve."""
+        self._served: object = None
+        self._ensembles: Sequence[Ensemble] = (ensemble,)
+        self.before_end.append(self._remember)
+        self.after_mishap.append(self._note_mishap)
+
+    @property
+    def ensembles(self) -> Sequence[Ensemble]:
+        """The committed and the proposed configuration, as its program knows or last knew them."""
+        return self.peer.elector.election.ensembles if self.peer is not None and self.peer.is_open else self._ensembles
+
+    @property
+    def served_epoch(self) -> int | None:
+        """The epoch in which it serves now."""
+        term = None if self.peer is None else self.peer.term
+        return None if term is None or term.server is None else term.epoch
+
+    @property
+    def is_spoiled(self) -> bool:
+        """Whether a damaged file is still in use."""
+        return any(path.exists() for path in self._damaged)
+
+    def notice_serving(self) -> None:
+        """Call this after each step of the program."""
+        server = None if self.peer is None else self.peer.server
+        if server is not None and server is not self._served:
+            self._served = server
+            for checker in self.on_serving:
+                checker(self)
+
+    def _remember(self, _: Member) -> None:
+        self._ensembles = self.ensembles
+        if self.peer is not None and self.peer.server is not None:
+            # A new log is recorded a moment after its first write, and before that is acknowledged.
+            recorded = self.peer.history.integrity.record.extent.log_zxid
+            if all(each.zxid <= recorded for each in list_logs(self.logs)):
+                self._durable_zxid = min(self.peer.history.last_zxid, History(self).last_durable())
+
+    def _note_mishap(self, _: Member, mishap: Mishap) -> None:
+        if mishap.fate is Fate.OLD_COPY:
+            self._durable_zxid = 0
+        if mishap.fate in (Fate.EMPTY, Fate.OLD_COPY) and self.sid in self._ensembles[0].members:
+            # A real member has written the members into its configuration file, which is on another disk.
+            self.ensemble = self._ensembles[0]
 
     @property
     def peer(self) -> Peer | None:
@@ -66,10 +119,12 @@ class Member(Computer[Peer]):
         return Peer(self.sid, self.ensemble, self._config, machine=machine, **self._limits)
 
     def program_started(self, program: Peer) -> None:
-        if program.history.last_zxid < self._durable_zxid:
+        standing = program.history.integrity.standing
+        self.trace.counts[f"starts {standing.name.lower()}"] += 1
+        if standing is Standing.COMPLETE and program.history.last_zxid < self._durable_zxid:
             self._violated(
                 Invariant.DAMAGE,
-                f"{self.host.name} had {self._durable_zxid:#x} on its disk, and starts with"
+                f"{self.host.name} had {self._durable_zxid:#x} on its disk, and starts as if complete with"
                 f" {program.history.last_zxid:#x}",
             )
         self._durable_zxid = 0
@@ -77,11 +132,10 @@ class Member(Computer[Peer]):
     def release_locks(self, program: Peer) -> None:
         program.history.database.unlock()
 
-    def spoil(self, damage: Damage) -> None:
-        if not self.is_up:
-            self._durable_zxid = History(self).last_durable()
-        super().spoil(damage)
+    def draw_damage(self, volume: Path, chance: random.Random) -> Damage | None:
+        return chance.choice((draw_damage, draw_loss))(volume / VERSION_DIRECTORY, self.disk.is_durable, chance)
 
-    def lose_disk(self) -> None:
-        super().lose_disk()
-        self._durable_zxid = 0
+    def suffer_damage(self, damage: Damage) -> None:
+        """Damage a file, even while the program runs."""
+        with self._mishap(Fate.DAMAGED, self.volumes, damage):
+            self.spoil(damage)

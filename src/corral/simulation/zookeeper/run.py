@@ -8,17 +8,21 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from corral.simulation.world.outages import Outages
 from corral.simulation.world.simulation import Simulation as World
 from corral.simulation.world.simulation import watched_logs
 from corral.simulation.zookeeper.administrator import Administrator
 from corral.simulation.zookeeper.checkers import check_history, check_replicas
 from corral.simulation.zookeeper.election_traffic import ElectionTraffic
 from corral.simulation.zookeeper.faults import EnsembleNemesis
+from corral.simulation.zookeeper.invariants import Invariant
 from corral.simulation.zookeeper.ledger import Ledger
 from corral.simulation.zookeeper.log_watches import ProtocolWatch, SyncWatch
+from corral.simulation.zookeeper.losses import Losses
 from corral.simulation.zookeeper.member import Member, server_line
 from corral.simulation.zookeeper.operations import Operator
 from corral.simulation.zookeeper.session_liveness import SessionLiveness
+from corral.simulation.zookeeper.silent_loss import SilentLoss
 from corral.simulation.zookeeper.wire import Wire
 from corral.simulation.zookeeper.workload import Testimony, Worker
 from corral.simulation.zookeeper.zab import Zab
@@ -31,6 +35,18 @@ if TYPE_CHECKING:
     from corral.zookeeper.server.config import ServerConfig
 
 TICK_MS: Final = 200
+_ALWAYS: Final = frozenset(
+    {
+        Invariant.PROGRAM,
+        Invariant.LIVENESS,
+        Invariant.REPLICAS,
+        Invariant.DAMAGE,
+        Invariant.SET_ASIDE,
+        Invariant.MESSAGE_LEGAL,
+        Invariant.ELECTION_TRAFFIC,
+    }
+)
+"""The invariants that hold even after a history was lost in a way that no protocol can prevent."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +69,10 @@ class Scenario:
     recent: int = 500
     """The number of transactions that a leader keeps in memory to synchronise learners."""
     settings: dict[str, str] = field(default_factory=dict)
+    has_log_disks: bool = False
+    """Whether ``dataLogDir`` is a disk of its own."""
+    has_outage: bool = False
+    """Whether all members die at once at some time, besides the drawn faults."""
 
     @property
     def members(self) -> range:
@@ -115,7 +135,7 @@ class Simulation(World):
                 self.chance(f"member {sid}"),
                 self.trace,
                 self.broke,
-                self.ledger.look,
+                self._member_stepped,
                 self._member_ended,
                 init_limit=20,
                 sync_limit=5,
@@ -123,6 +143,13 @@ class Simulation(World):
             for sid in scenario.members
         ]
         self.computers = self.members
+        self.losses = Losses(self.members, self.ledger)
+        self.has_forked = False
+        """Whether the ledger's history was lost with an excuse."""
+        for member in self.members:
+            SilentLoss(member, self.broke)
+            member.on_serving.append(self.losses.serves)
+            member.after_mishap.append(self.zab.forget)
         at = {member.host.name: member for member in self.members}
         sessions = SessionLiveness(self.timeline, self.ledger.model, self.broke)
         elections = ElectionTraffic(self.timeline, self.broke)
@@ -159,17 +186,8 @@ class Simulation(World):
             clients.append(administrator)
         self.clients = clients
         chance = self.chance("faults")
-        operator = Operator(
-            self.timeline,
-            ensemble,
-            self.members,
-            chance,
-            self.trace,
-            self.zab.forget,
-            members_change=scenario.reconfigures,
-        )
-        self.nemesis = EnsembleNemesis(
-            operator,
+        self.nemesis: EnsembleNemesis = EnsembleNemesis(
+            Operator(self.timeline, self.members, chance, self.trace),
             timeline=self.timeline,
             network=self.network,
             computers=self.members,
@@ -177,7 +195,27 @@ class Simulation(World):
             chance=chance,
             trace=self.trace,
             only=scenario.kinds,
+            outages=Outages(
+                self.timeline, self.members, self.chance("outages"), self.trace, self.broke, self.losses.what_lacks
+            ),
         )
+        if scenario.faults and scenario.has_outage:
+            self.nemesis.plan_outage(scenario.seconds)
+
+    def broke(self, invariant: str, what: str) -> None:
+        """See the base class."""
+        if invariant in _ALWAYS or not (self.has_forked or self.losses.excuse):
+            super().broke(invariant, what)
+        elif not self.has_forked:
+            self.has_forked = True
+            self.ledger.model.is_whole = False
+            self.trace.tell("ledger", f"ends after {self.losses.excuse}: {what}")
+            self.trace.counts[f"history lost: {self.losses.excuse}"] += 1
+
+    def _member_stepped(self, member: Member) -> None:
+        if not self.has_forked:
+            self.ledger.look(member)
+        member.notice_serving()
 
     def _member_ended(self, member: Member) -> None:
         self.nemesis.restart_later(member)
@@ -185,7 +223,8 @@ class Simulation(World):
     def _configuration(self, sid: int, directory: Path) -> ServerConfig:
         config = from_properties(
             {
-                "dataDir": str(directory / str(sid)),
+                "dataDir": str(directory / f"{sid}-data"),
+                **({"dataLogDir": str(directory / f"{sid}-log")} if self.scenario.has_log_disks else {}),
                 "clientPort": "2181",
                 "clientPortAddress": f"10.0.0.{sid}",
                 "tickTime": str(TICK_MS),
@@ -233,6 +272,7 @@ class Simulation(World):
     def check(self) -> None:
         """See the base class."""
         self.trace.counts["history known in all its parts"] += self.ledger.model.is_whole
+        self.losses.excuse = ""
         check_replicas(self.members, self.ledger.model, self.broke)
         check_history(self.ledger.model, self.testimony, self.broke)
 
@@ -245,6 +285,9 @@ class Simulation(World):
             if member.peer is None or member.peer.server is None:
                 return f"{member.host.name} does not serve"
             zxid = self.ledger.last_zxid
+            if self.has_forked:
+                zxids = [each.peer.history.last_zxid for each in self.members if each.peer and each.peer.is_open]
+                zxid = max(member.peer.history.lineage.last_transaction(each) for each in zxids)
             tree = member.peer.history.tree
             if tree.last_zxid < zxid:
                 return f"{member.host.name} is at {tree.last_zxid:#x}, not at {zxid:#x}"

@@ -42,4 +42,6 @@ def draw_scenario(seed: int, **given: Unpack[Given]) -> Scenario:
     scenario = replace(drawn, **given)
     # At least three voters stay, so there must be another member that can leave.
     reconfigures = chance.random() < 0.3 and scenario.faults and len(scenario.members) > VOTERS_MIN
-    return replace(scenario, reconfigures=reconfigures)
+    return replace(
+        scenario, reconfigures=reconfigures, has_log_disks=chance.random() < 0.4, has_outage=chance.random() < 0.7
+    )

@@ -9,13 +9,16 @@ from collections import deque
 from enum import IntEnum
 from typing import TYPE_CHECKING, Final
 
+from corral.simulation.world.outages import LOSSES
 from corral.simulation.zookeeper.disk_history import History
 from corral.simulation.zookeeper.invariants import Invariant
 from corral.simulation.zookeeper.wire import TrafficChecker
 from corral.zookeeper.quorum.leader.quorum_counts import is_quorum
 from corral.zookeeper.quorum.packets import PacketType
+from corral.zookeeper.storage.files import INCOMPLETE
 
 if TYPE_CHECKING:
+    from corral.simulation.world.computer import Mishap
     from corral.simulation.zookeeper.invariants import Broke
     from corral.simulation.zookeeper.member import Member
     from corral.simulation.zookeeper.wire import Conversation
@@ -121,10 +124,12 @@ class Zab(TrafficChecker):
     def __repr__(self) -> str:
         return f"<Zab: {len(self.proposals)} proposals in {len(self.leaders)} epochs>"
 
-    def forget(self, member: Member) -> None:
-        """A member gets an empty disk, so it has promised nothing."""
-        self._promised.pop(member.sid, None)
-        self._disks.pop(member.sid, None)
+    def forget(self, member: Member, mishap: Mishap) -> None:
+        """A member that has lost data does not know what it has promised, or which epochs it has tried to lead."""
+        if mishap.fate in LOSSES:
+            self._promised.pop(member.sid, None)
+            self._disks.pop(member.sid, None)
+            self.leaders = {e: by for e, by in self.leaders.items() if by[0] != member.sid or e in self._begin_with}
 
     def establishes(self, member: Member, epoch: int) -> None:
         """A member leads an epoch that a quorum has promised to it."""
@@ -305,7 +310,7 @@ class Zab(TrafficChecker):
             # Its disk is damaged and no longer shows what was written.
             return
         on_disk, entered = disk.last_zxid(), disk.current_epoch()
-        if on_disk < self._begin_with.get(entered, -1):
+        if on_disk < self._begin_with.get(entered, -1) and not (learner.snapshots / INCOMPLETE).exists():
             self._broke(
                 Invariant.DURABLE_HISTORY,
                 f"{learner!r} has entered epoch {entered}, begun with {self._begin_with[entered]:#x}, and has only"

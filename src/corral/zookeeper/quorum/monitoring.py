@@ -56,7 +56,7 @@ def waiting_text(election: Election, command: str) -> str:
     if not incomplete:
         return f"{text}, until a quorum runs."
     text += f", because {_servers(incomplete)} may have lost acknowledged writes."
-    if election.me not in incomplete:
+    if not command or election.me not in incomplete:
         return text
     return f"{text} To go on with the best data of a quorum, run `{command}` on server {election.me}."
 

@@ -176,7 +176,9 @@ class Peer:
     @property
     def waiting(self) -> str:
         """For which voters this member waits, and why; empty if it does not."""
-        return waiting_text(self.elector.election, self.history.integrity.command) if self.is_open else ""
+        integrity = self.history.integrity
+        command = integrity.command if integrity.standing is Standing.INCOMPLETE else ""
+        return waiting_text(self.elector.election, command) if self.is_open else ""
 
     async def _open_admin_ports(self) -> None:
         admin = self.config.admin

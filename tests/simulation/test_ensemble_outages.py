@@ -13,7 +13,9 @@ from corral.simulation.world.simulation import watched_logs
 from corral.simulation.zookeeper.member import Member
 from corral.simulation.zookeeper.run import Scenario, Simulation, Verdict
 from corral.system.disk.filesystem import REAL
+from corral.system.metrics.exposition import Sample
 from corral.zookeeper.quorum.divergence import Divergence
+from corral.zookeeper.server.admin.metrics import set_aside_metric
 from corral.zookeeper.storage.files import list_logs, list_snapshots
 from corral.zookeeper.storage.set_aside import KEPT, Kind, list_set_aside, make_room
 from tests.simulation.deliberate_bugs import empty_voter_votes
@@ -101,7 +103,7 @@ def test_a_losing_history_is_set_aside(
 ) -> None:
     verdict, members = play(tmp_path / "right", harms)
     assert has_lost_history(verdict)
-    assert len(list_set_aside(members[2].snapshots, kind)) == 1
+    assert Sample(1, {"kind": kind}) in set_aside_metric(members[2].data_directory).samples
     monkeypatch.setattr(Divergence, "set_aside", lambda self, zxid: None)
     verdict, _ = play(tmp_path / "wrong", harms, late_s=0.5)
     assert verdict.violations[0].startswith("SetAside")

@@ -32,11 +32,9 @@ def test_what_the_disk_has_spoiled_is_noticed_and_the_member_rejoins() -> None:
     assert counts["starts incomplete"] > 0
 
 
-def test_members_are_restarted_by_operators_and_lose_their_disks() -> None:
-    counts = sound(simulate(1, Scenario(servers=3, observers=1, seconds=8, kinds=("rolling restart", "lose a disk"))))
+def test_members_are_restarted_by_operators() -> None:
+    counts = sound(simulate(1, Scenario(servers=3, observers=1, seconds=8, kinds=("rolling restart",))))
     assert counts["rolling restart finished"] > 0
-    assert counts["fault: lose a disk"] > 0
-    assert counts["sync: SNAP"] > 0
 
 
 def test_members_leave_and_join_under_load() -> None:

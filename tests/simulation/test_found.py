@@ -74,7 +74,7 @@ def test_what_was_synced_is_durable_though_more_was_written_since(tmp_path: Path
     writer = TxnLogWriter(tmp_path / "version-2", filesystem=disk)
     append(writer, 1)
     append(writer, 2)
-    member: Any = SimpleNamespace(data_directory=tmp_path, disk=disk, life=1)
+    member: Any = SimpleNamespace(snapshots=writer.directory, logs=writer.directory, disk=disk, life=1)
     history = History(member)
     disk.fails_to_sync = True
     with pytest.raises(DiskError):

@@ -17,6 +17,7 @@ from corral.node.voters import server_line, voters_in
 from corral.system.errors import StorageError
 from corral.system.host import Machine
 from corral.system.net.preamble import Channel, RefusedError
+from corral.zookeeper.quorum.election.vote import Standing
 from corral.zookeeper.quorum.ensemble import parse_ensemble
 from corral.zookeeper.quorum.leader.term import Leader
 from corral.zookeeper.quorum.peer import Peer
@@ -89,7 +90,7 @@ class Member:
             await self._listen()
             if has_data:
                 await self._start_peer(votes_without_history=False)
-                self._discovery.knows_history = False
+                self._discovery.knows_history = self._lacks_data()
         except (Exception, asyncio.CancelledError):
             await self.stop()
             raise
@@ -104,6 +105,12 @@ class Member:
             return True
         return any(each.zxid for each in list_snapshots(directory))
 
+    def _lacks_data(self) -> bool:
+        peer = self.peer
+        if peer is None or not peer.is_open:
+            return not self._has_data()
+        return peer.history.integrity.standing is not Standing.COMPLETE
+
     async def _listen(self) -> None:
         config = self._settings.secured
         if config is None or config.node is None:
@@ -115,7 +122,7 @@ class Member:
 
         for listener, address in zip(config.node.listeners, self._settings.listens_at, strict=True):
             admission = ListenerAdmission(listener, config, self._read, self._machine)
-            admission.lacks_acls = lambda: self._discovery.has_cluster_acls and not self._has_data()
+            admission.lacks_acls = lambda: self._discovery.has_cluster_acls and self._lacks_data()
             self._admissions.append(admission)
             await admission.authentication.start()
             await self._gate.listen(address, admission)
@@ -129,12 +136,23 @@ class Member:
                     record.write(self._settings.directory, self._machine.filesystem)
                 await self._start_peer(votes_without_history=not self._discovery.knows_history)
             assert self.peer is not None
+            while self._lacks_data() and not self.peer.stopped.is_set():
+                await self._ask_for_acls()
             await self.peer.stopped.wait()
         except StorageError as error:
             log.critical("the controller cannot start: %s", error)
             self._failed = error
         finally:
             self.stopped.set()
+
+    async def _ask_for_acls(self) -> None:
+        """The lost data may have had the ACLs that guard the listeners."""
+        if self._admissions:
+            others = [address for voter, address in self.status().voters.items() if voter != self._settings.node_id]
+            self._discovery.has_cluster_acls |= any(
+                each.has_cluster_acls for each in await self._dialer.statuses(others)
+            )
+        await asyncio.sleep(_TICK_MS / 1000)
 
     async def _start_peer(self, *, votes_without_history: bool) -> None:
         settings, machine, voters = self._settings, self._machine, self._discovery.voters

@@ -46,7 +46,7 @@ def draw_damage(directory: Path, is_durable: Callable[[Path], bool], chance: ran
 
 def draw_loss(directory: Path, is_durable: Callable[[Path], bool], chance: random.Random) -> Damage | None:
     """Choose a file that is removed or cut short; None if there is none."""
-    newest = [each.path for files in (list_logs(directory), list_snapshots(directory)) for each in files[-1:]]
+    newest = [each.path for files in (list_logs(directory), list_snapshots(directory)) for each in files[-_NEWEST:]]
     small = directory / chance.choice((ACCEPTED_EPOCH, CURRENT_EPOCH, LINEAGE))
     files = [path for path in (*newest, small) if path.exists() and is_durable(path)]
     if not files:

@@ -92,8 +92,6 @@ class History:
 
     def open(self, loop: asyncio.AbstractEventLoop, is_only_voter: Callable[[], bool]) -> None:
         """Open the database, and find out whether it is complete. Raises StorageError."""
-        self.database.open(loop, lambda read: self.integrity.recover(read, is_only_voter))
-        self.database.txn_log.grown = self.integrity.record.note_log
         path = self.database.snapshot_directory / LINEAGE
         try:
             self.lineage = Lineage.decode(path.read_bytes()) if path.exists() else Lineage()
@@ -101,6 +99,8 @@ class History:
             raise DiskError("read the file", error, path) from error
         except ValueError as error:
             log.warning("%s: %s; the next leader replaces it", path, error)
+        self.database.open(loop, lambda read: self.integrity.recover(read, self.lineage, is_only_voter))
+        self.database.txn_log.grown = self.integrity.record.note_log
 
     def __repr__(self) -> str:
         return f"<History up to {self.last_zxid:#x}, epochs {self.accepted_epoch} and {self.current_epoch}>"

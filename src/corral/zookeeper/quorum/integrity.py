@@ -10,6 +10,7 @@ from corral.jute.owner import OwnerRules
 from corral.system.disk.filesystem import remove_if_present, replace_file
 from corral.system.errors import DiskError, StorageError
 from corral.zookeeper.quorum.election.vote import Standing
+from corral.zookeeper.storage.errors import LogGapError
 from corral.zookeeper.storage.extent import ExtentRecord
 from corral.zookeeper.storage.files import (
     ACCEPT_LOSS,
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from corral.system.disk.filesystem import FileSystem
+    from corral.zookeeper.quorum.lineage import Lineage
     from corral.zookeeper.server.database import Database
     from corral.zookeeper.storage.recovery import Recovered
 
@@ -64,7 +66,7 @@ class Integrity:
         """Whether the operator lets this member vote without waiting for all voters."""
         return (self._directory / ACCEPT_LOSS).exists()
 
-    def recover(self, read: Callable[[], Recovered], is_only_voter: Callable[[], bool]) -> Recovered:
+    def recover(self, read: Callable[[], Recovered], lineage: Lineage, is_only_voter: Callable[[], bool]) -> Recovered:
         """Recover the database with ``read``. Damaged files are set aside, unless no other voter can replace them."""
         record = self.record
         record.load()
@@ -73,15 +75,25 @@ class Integrity:
             # The recovery may cut off a torn end.
             record.note_log(record.extent.log_zxid, 0)
             recovered = read()
+            for before, after in recovered.epoch_steps:
+                if lineage.skips(before, after):
+                    raise LogGapError(f"transactions after zxid {before:#x} are missing", self._database.log_directory)
             self.standing = self._judge(recovered)
         except DiskError:
             raise
         except StorageError as damage:
+            if (
+                not any(record.extent)
+                and not list_snapshots(self._directory)
+                and (self._directory / CURRENT_EPOCH).exists()
+            ):
+                # All members look like this after ZooKeeper 3.4. They need snapshot.trust.empty, not a repair.
+                raise
             self.mark_incomplete()
             if is_only_voter() and not self.accepts_loss:
                 log.critical("no other voter has the data. To go on with what is readable, run `%s`", self.command)
                 raise
-            self._salvage(damage)
+            self._salvage(damage, lineage)
             recovered = read()
         if self.standing is Standing.INCOMPLETE:
             self.mark_incomplete()
@@ -110,11 +122,15 @@ class Integrity:
             return Standing.INCOMPLETE
         return Standing.COMPLETE
 
-    def _salvage(self, damage: StorageError) -> None:
+    def _salvage(self, damage: StorageError, lineage: Lineage) -> None:
         """Keep what is readable as one snapshot: it may be the best history that is left."""
         database, settings = self._database, self._database.config.tree
         rules = OwnerRules(settings.extended_types_enabled, settings.emulate_353_ttl_nodes)
-        tree = salvage(self._directory, database.log_directory, rules, self.record.extent.snapshot_zxid)
+
+        def skips(before: int, after: int) -> bool:
+            return before < self.record.extent.snapshot_zxid < after or lineage.skips(before, after)
+
+        tree = salvage(self._directory, database.log_directory, rules, skips)
         places = {
             each: make_room(each, Kind.DAMAGED, self._filesystem)
             for each in dict.fromkeys((self._directory, database.log_directory))

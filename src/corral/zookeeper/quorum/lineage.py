@@ -51,6 +51,11 @@ class Lineage:
         kept = [each for each in self.starts if each.epoch <= reached_epoch]
         return Lineage((*kept[1 - _EPOCHS_MAX :], start))
 
+    def skips(self, before: int, after: int) -> bool:
+        """Whether transactions are missing between two zxids, of which the second begins an epoch."""
+        start = self.start_of(after)
+        return start is not None and start.after_zxid & _COUNTER > 0 and before < start.after_zxid
+
     def start_of(self, zxid: int) -> EpochStart | None:
         """The start of a zxid's epoch, if it is listed."""
         return next((each for each in self.starts if each.epoch == zxid >> 32), None)

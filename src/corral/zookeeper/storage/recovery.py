@@ -27,7 +27,7 @@ from corral.zookeeper.storage.txnlog import LogReader, LogReplay, read_from
 from corral.zookeeper.tree.datatree import DataTree
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator, Sequence
     from pathlib import Path
 
     from corral.jute.owner import OwnerRules
@@ -47,6 +47,8 @@ class Recovered:
     """How long loading the snapshot took."""
     replay_ms: float
     """How long replaying the logs took."""
+    epoch_steps: Sequence[tuple[int, int]] = ()
+    """See :attr:`LogReplay.epoch_steps`."""
 
     @property
     def is_new(self) -> bool:
@@ -109,7 +111,9 @@ def recover(
         )
     _end_orphans(tree)
     ended = time.perf_counter()
-    return Recovered(tree, snapshot, count, mismatches, (loaded - started) * 1000, (ended - loaded) * 1000)
+    return Recovered(
+        tree, snapshot, count, mismatches, (loaded - started) * 1000, (ended - loaded) * 1000, replay.epoch_steps
+    )
 
 
 def _with_all_of(
@@ -163,22 +167,29 @@ def _end_orphans(tree: DataTree) -> None:
         tree.drop_ephemerals(session_id)
 
 
-def salvage(snapshot_directory: Path, log_directory: Path, owner_rules: OwnerRules, base_zxid: int) -> DataTree:
+def salvage(
+    snapshot_directory: Path, log_directory: Path, owner_rules: OwnerRules, skips: Callable[[int, int], bool]
+) -> DataTree:
     """The latest state that damaged files still lead to. It changes no file. Raises DiskError.
 
-    ``base_zxid`` is that of a snapshot that no log leads to, or 0.
+    ``skips`` says whether transactions are known to be missing between two zxids.
     """
-    tree, is_verified = _replay_readable(snapshot_directory, log_directory, owner_rules, base_zxid, crosses_epochs=True)
+    tree, is_verified = _replay_readable(snapshot_directory, log_directory, owner_rules, skips, crosses_epochs=True)
     if not is_verified:
         # Zxids do not show a gap between two epochs.
-        tree, _ = _replay_readable(snapshot_directory, log_directory, owner_rules, base_zxid, crosses_epochs=False)
+        tree, _ = _replay_readable(snapshot_directory, log_directory, owner_rules, skips, crosses_epochs=False)
     tree.rebuild_quotas()
     _end_orphans(tree)
     return tree
 
 
 def _replay_readable(
-    snapshot_directory: Path, log_directory: Path, owner_rules: OwnerRules, base_zxid: int, *, crosses_epochs: bool
+    snapshot_directory: Path,
+    log_directory: Path,
+    owner_rules: OwnerRules,
+    skips: Callable[[int, int], bool],
+    *,
+    crosses_epochs: bool,
 ) -> tuple[DataTree, bool]:
     """The tree before the first damage, and whether the digest in the log confirms it."""
     tree = DataTree(owner_rules)
@@ -190,7 +201,7 @@ def _replay_readable(
     is_verified = True
     with contextlib.suppress(CorruptLogError, LogGapError, struct.error, ValueError, IndexError):
         for zxid, entry in read_from(log_directory, tree.last_zxid):
-            if zxid > tree.last_zxid + 1 and (tree.last_zxid < base_zxid < zxid or not crosses_epochs):
+            if zxid > tree.last_zxid + 1 and (not crosses_epochs or skips(tree.last_zxid, zxid)):
                 break
             if apply_entry(tree, zxid, entry)[2] != ERROR:
                 is_verified = digest_of(entry) == tree.digest

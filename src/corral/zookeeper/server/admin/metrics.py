@@ -25,6 +25,8 @@ from corral.zookeeper.storage.files import VERSION_DIRECTORY
 from corral.zookeeper.storage.set_aside import Kind, list_set_aside
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from corral.zookeeper.server.words import FourLetterWords
 
 PER_NAMESPACE: Final = "_per_namespace"
@@ -58,12 +60,17 @@ def server_metrics(words: FourLetterWords) -> Iterator[Metric]:
     """All figures. While no clients are served there are only ``serving`` and what is set aside."""
     yield Metric("serving", GAUGE, [Sample(words.is_serving)], "Whether clients are served")
     if words.config.is_member:
-        database = words.config.data_dir / VERSION_DIRECTORY
-        kept = [Sample(len(list_set_aside(database, kind)), {"kind": kind.value}) for kind in Kind]
-        yield Metric("corral_voter_set_aside", GAUGE, kept, "Directories with data that this member has given up")
+        yield set_aside_metric(words.config.data_dir)
     if words.is_serving:
         words.server.settle_figures()
         yield from _figures(words)
+
+
+def set_aside_metric(data_directory: Path) -> Metric:
+    """What a member has set aside. It is read from the disk, so a restart does not hide it."""
+    database = data_directory / VERSION_DIRECTORY
+    kept = [Sample(len(list_set_aside(database, kind)), {"kind": kind.value}) for kind in Kind]
+    return Metric("corral_voter_set_aside", GAUGE, kept, "Directories with data that this member has given up")
 
 
 def _figures(words: FourLetterWords) -> Iterator[Metric]:

@@ -46,6 +46,8 @@ class LogReplay:
         self.last_zxid = max(after_zxid, 0)
         """zxid of the transaction handed out last; before the first, the zxid after which reading begins."""
         self.notices: list[str] = []
+        self.epoch_steps: list[tuple[int, int]] = []
+        """The zxids before and after each change of the epoch."""
         self._after_zxid = self.last_zxid
         self._mark = mark
         self._read: list[LogReader] = []
@@ -142,6 +144,7 @@ class LogReplay:
 
     def _check_step(self, last_zxid: int, zxid: int, reader: LogReader) -> None:
         if _begins_epoch_after(last_zxid, zxid):
+            self.epoch_steps.append((last_zxid, zxid))
             return
         if self._unexplained is not None:
             self._drop_or_refuse(self._unexplained)

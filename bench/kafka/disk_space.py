@@ -29,6 +29,8 @@ _SEGMENTS = "log.segment.bytes=1048576\n"
 _DISK_MB = 40
 _RETENTION_BYTES = 4_000_000
 _LIMIT_S = 300.0
+_SESSION_S = 22.0
+"""After this time the registration of a dead broker has expired."""
 _POLL_S = 0.25
 
 
@@ -83,7 +85,7 @@ def _restart(bench: Bench, side: BrokerSide) -> str:
     with _small_disk(bench) as disk:
         if disk is None:
             return "not measured: cannot mount"
-        settings = f"{_SEGMENTS}log.dirs={disk}/logs\n{side.session_timeout(6)}"
+        settings = f"{_SEGMENTS}log.dirs={disk}/logs\n"
         with running_broker(bench, side, settings) as broker:
             broker.create_topic(_TOPIC, 1)
             batch = _batch()
@@ -91,9 +93,12 @@ def _restart(bench: Bench, side: BrokerSide) -> str:
             with suppress(OSError):
                 for _ in range(10 * _DISK_MB):
                     _produce(broker, [0], batch)
-            # Until its registration has expired.
-            time.sleep(10)
+            with suppress(subprocess.TimeoutExpired):
+                broker.process.wait(_SESSION_S)
             broker.kill()
+            time.sleep(_SESSION_S)
+            output = broker.log_directory.parent / "output-1"
+            output.unlink()
             with (broker.log_directory.parent / "1.properties").open("a") as properties:
                 properties.write(f"log.retention.bytes={_RETENTION_BYTES}\n")
             begun_s = time.monotonic()
@@ -104,7 +109,11 @@ def _restart(bench: Bench, side: BrokerSide) -> str:
                     if usage.free > usage.used and broker.accepts(_TOPIC, 0):
                         return f"after {time.monotonic() - begun_s:.1f} s"
                 time.sleep(_POLL_S)
-            return f"not in {_LIMIT_S:g} s" if broker.process.poll() is None else "never: it ends again"
+            if broker.process.poll() is None:
+                return f"not in {_LIMIT_S:g} s"
+            if "No space left" not in (text := output.read_text()):
+                raise BenchError(f"{side.name} has ended for another reason:\n{text[-2000:]}")
+            return "never: it ends for lack of space"
 
 
 @contextmanager

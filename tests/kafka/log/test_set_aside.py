@@ -17,7 +17,7 @@ from corral.kafka.log.truncation import Truncation
 from corral.simulation.world.disk import Disk, PowerLostError
 from corral.system.disk.filesystem import REAL
 from tests.support.faulty_disk import FailingFileSystem, disk_full
-from tests.support.kafka.record_batches import batch, everything
+from tests.support.kafka.record_batches import batch, everything, from_producer
 
 SMALL = LogConfig(segment_bytes=300)
 
@@ -78,6 +78,19 @@ def test_the_power_may_fail_in_any_call(tmp_path: Path) -> None:
         assert [offset for offset, _ in everything(log)] == list(range(2 if problems else log.end_offset))
         if problems:
             return
+
+
+@pytest.mark.parametrize("offset", [2, 6])
+def test_a_large_cut_finds_the_producers_aside(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, offset: int) -> None:
+    log = PartitionLog.open(tmp_path, SMALL, now_ms=0)
+    for sequence in range(10):
+        log.append(from_producer(sequence, b"v", in_transaction=True), leader_epoch=0, now_ms=0)
+    monkeypatch.setattr("corral.kafka.log.truncation._LARGE_BYTES", 0)
+    monkeypatch.delattr("corral.kafka.log.partition_log.load_producers")
+    assert (cut(log, offset), log.first_unstable_offset) == ([None], 0)
+    for sequence in (offset - 1, offset):
+        appended = log.append(from_producer(sequence, b"v", in_transaction=True), leader_epoch=1, now_ms=0)
+        assert (appended.first_offset, appended.is_duplicate) == (sequence, sequence < offset)
 
 
 def test_a_full_disk_cuts_nothing(tmp_path: Path) -> None:

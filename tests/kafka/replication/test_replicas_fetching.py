@@ -107,6 +107,27 @@ def test_records_of_a_leader_that_was_replaced_are_cut_off(cluster: ReplicaClust
     assert [everything(log_of(cluster, each)) for each in (1, 2)] == [everything(log_of(cluster, 3))] * 2
 
 
+def test_a_follower_fetches_nothing_until_its_cut_is_set_aside_and_synced(cluster: ReplicaCluster) -> None:
+    cluster.start(1, 2, 3)
+    cluster.lead(1, 0, (1, 2, 3))
+    cluster.cut = {frozenset((1, 2)), frozenset((1, 3))}
+    write(cluster, 1, b"lost")
+    log, syncs = log_of(cluster, 1), []
+    log.context.sync_cut = lambda _log, _checkpoints, done: syncs.append(done)
+    # The second leader comes while the sync runs.
+    for epoch in (1, 2):
+        cluster.lead(2, epoch, (2, 3))
+        write(cluster, 2, b"new")
+        cluster.cut = set()
+        cluster.loop.run(3000)
+        assert log.end_offset == 0
+    assert [b"lost" in path.read_bytes() for path in log.directory.glob("*.truncated")] == [True]
+    for done in syncs:
+        done()
+    cluster.loop.run(3000)
+    assert everything(log) == [(0, b"new"), (1, b"new")]
+
+
 def test_a_follower_goes_on_where_the_leader_begins_even_within_a_batch(cluster: ReplicaCluster) -> None:
     cluster.start(1)
     cluster.lead(1, 0, (1,), replicas=(1, 2))

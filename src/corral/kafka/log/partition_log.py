@@ -18,7 +18,7 @@ from corral.kafka.log.native import bind_log
 from corral.kafka.log.producer_state import snapshot as producer_snapshot
 from corral.kafka.log.producer_state import transaction_index
 from corral.kafka.log.producer_state.producers import Marker, Producers
-from corral.kafka.log.producer_state.replay import find_snapshots, from_offset, load_producers
+from corral.kafka.log.producer_state.replay import find_snapshots, from_offset, load_producers, remove_snapshots_after
 from corral.kafka.log.recovery import checked_times
 from corral.kafka.log.recovery.gaps import KnownDamage
 from corral.kafka.log.recovery.loading import LastStop, LoadedLog, load
@@ -508,11 +508,13 @@ class PartitionLog:
             except StorageError as error:
                 raise self.disk_failed(error) from error
 
-    def truncate_to(self, offset: int, reason: str = "the leader's log differs from here on") -> None:
+    def truncate_to(
+        self, offset: int, reason: str = "the leader's log differs from here on", producers: Producers | None = None
+    ) -> None:
         """Remove everything from an offset on. ``reason`` is for the log line. Raises StorageError.
 
         A batch with records on both sides goes as a whole, and the log ends where it began. Replication uses
-        :class:`~corral.kafka.log.truncation.Truncation`, which keeps the records.
+        :class:`~corral.kafka.log.truncation.Truncation`, which keeps the records and finds ``producers`` in a thread.
         """
         try:
             if offset >= self.end_offset:
@@ -521,7 +523,7 @@ class PartitionLog:
             elif offset < max(self.start_offset, self._segments.first_offset):
                 self._restart_at(offset, reason)
             else:
-                self._truncate_to(offset, reason)
+                self._truncate_to(offset, reason, producers)
             if self.gap_offset is not None and self.end_offset <= self.gap_offset:
                 # Otherwise a power failure could bring the later segments back, without the note of the gap.
                 self.filesystem.sync_directory(self.directory)
@@ -529,7 +531,7 @@ class PartitionLog:
         except (StorageError, OSError) as error:
             raise self.disk_failed(error, "truncate the log") from error
 
-    def _truncate_to(self, offset: int, reason: str) -> None:
+    def _truncate_to(self, offset: int, reason: str, producers: Producers | None) -> None:
         end = self._segments.truncate(offset, self._config.file_delete_delay_ms)
         log.info(
             "%s: truncated from %d to %d (high watermark %d): %s",
@@ -541,10 +543,12 @@ class PartitionLog:
         )
         self.start_offset = min(self.start_offset, end)
         self._end_at(end)
-        # Reads the headers of at most one segment, because each begins with a snapshot.
-        self._producers = load_producers(
-            self.directory, list(self._segments), find_snapshots(self.directory), end, self._context.filesystem
-        )
+        remove_snapshots_after(self.directory, end, self.filesystem)
+        if producers is None:
+            # Reads the headers of at most one segment, because each begins with a snapshot.
+            snapshots = find_snapshots(self.directory)
+            producers = load_producers(self.directory, list(self._segments), snapshots, end, self.filesystem)
+        self._producers = producers
         self._producers.replicated_to(self.high_watermark)
 
     def restart_at(

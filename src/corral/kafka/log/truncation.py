@@ -7,11 +7,14 @@ acknowledged, and keeps all that it cuts. Whole segments are renamed; a thread c
 from __future__ import annotations
 
 import logging
+import os
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
-from corral.kafka.log.files import LOG, OpenFile, file_name
+from corral.kafka.log.files import LOG, OpenFile, OpenFiles, file_name
 from corral.kafka.log.flushing import Flush
+from corral.kafka.log.producer_state.replay import producers_after
+from corral.kafka.log.segment import Segment
 from corral.kafka.log.segments import find_cut
 from corral.kafka.log.set_aside import Kind, copy_durably, unused_name
 from corral.kafka.log.space import check_room
@@ -24,9 +27,11 @@ if TYPE_CHECKING:
 
     from corral.kafka.log.partition_log import PartitionLog
     from corral.kafka.log.producer_state.producers import Producers
-    from corral.kafka.log.segment import Segment
 
 logger = logging.getLogger(__name__)
+
+_LARGE_BYTES: Final = 8 << 20
+"""The event loop can read the headers of this much, or drop its pages, in some milliseconds."""
 
 
 class Truncation:
@@ -107,9 +112,18 @@ class Truncation:
                 source, start, end = self._divided
                 check_room(self._directory, end - start, filesystem)
                 path = unused_name(self._directory / file_name(self._first_cut, LOG), self._kind)
-                copy_durably(OpenFile(filesystem, source), start, end, path, filesystem, lambda: self._is_cancelled)
+                file = OpenFile(filesystem, source)
+                copy_durably(file, start, end, path, filesystem, lambda: self._is_cancelled)
                 if path.exists():
                     self._kept[path] = end - start
+                    if end - start > _LARGE_BYTES and hasattr(os, "posix_fadvise"):
+                        # Otherwise the event loop would have to drop these pages when it shortens the file.
+                        filesystem.sync_data(file.descriptor)
+                        os.posix_fadvise(file.descriptor, start, 0, os.POSIX_FADV_DONTNEED)
+                if start > _LARGE_BYTES:
+                    # The log's own segments are for the event loop.
+                    rest = Segment(source.parent, int(source.stem), filesystem, OpenFiles(), sizes=(start, None, None))
+                    self._producers = producers_after(rest, filesystem)
         except (StorageError, OSError) as error:
             self._error = as_storage_error(error, self._directory)
 
@@ -143,7 +157,7 @@ class Truncation:
             if self._offset > log.end_offset:
                 log.restart_at(self._offset, self._producers, self._reason)
             else:
-                log.truncate_to(self._offset, self._reason)
+                log.truncate_to(self._offset, self._reason, self._producers)
         except (StorageError, OSError) as error:
             self._fail(error)
             return

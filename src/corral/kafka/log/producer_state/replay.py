@@ -93,6 +93,26 @@ def load_producers(
     return producers
 
 
+def producers_after(segment: Segment, filesystem: FileSystem) -> Producers | None:
+    """The producers at the end of a segment; None without the snapshot of its start. It changes no file."""
+    path = segment.path(PRODUCER_SNAPSHOT)
+    try:
+        producers = producer_snapshot.read(path) if segment.base_offset else Producers()
+        _replay(segment, producers, segment.base_offset, filesystem, is_checked=False)
+    except (StorageError, OSError):
+        return None
+    finally:
+        segment.release()
+    return producers
+
+
+def remove_snapshots_after(directory: Path, offset: int, filesystem: FileSystem) -> None:
+    """Remove the snapshots that know of records which were cut. Raises OSError."""
+    for taken_at in sorted(find_snapshots(directory)):
+        if taken_at > offset:
+            remove_if_present(directory / file_name(taken_at, PRODUCER_SNAPSHOT), filesystem)
+
+
 def _replay(segment: Segment, producers: Producers, offset: int, filesystem: FileSystem, *, is_checked: bool) -> None:
     found = segment.find(offset)
     position = found[0] if found else segment.size

@@ -11,7 +11,7 @@ from bench.harness.bench import say
 from bench.harness.errors import BenchError
 from bench.kafka.outages.disks import can_mount
 from bench.kafka.outages.play import Outcome, play
-from bench.kafka.outages.schedule import Outage, draw
+from bench.kafka.outages.schedule import draw
 from bench.kafka.outages.sides import ApacheNode, CorralNode
 
 
@@ -32,11 +32,11 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _counts(outages: list[Outage], outcomes: list[Outcome]) -> dict[str, object]:
+def _counts(outcomes: list[Outcome]) -> dict[str, object]:
     verdicts = [outcome.verdict for outcome in outcomes if outcome.verdict]
     lost = [verdict.lost for verdict in verdicts if verdict.lost]
     repeated = [verdict.repeated for verdict in verdicts if verdict.repeated]
-    waits = sum(outcome.waited_for_third for outcome in outcomes)
+    waits = [outcome.waited_for_third for outcome in outcomes if outcome.waited_for_third is not None]
     times_s = [outcome.resumed_after_s for outcome in outcomes if outcome.resumed_after_s]
     return {
         "outages": len(outcomes),
@@ -45,7 +45,7 @@ def _counts(outages: list[Outage], outcomes: list[Outcome]) -> dict[str, object]
         "with repeated records (records)": f"{len(repeated)} ({sum(repeated)})",
         "needed an operator": sum(bool(outcome.interventions) for outcome in outcomes),
         "of these, not recovered and not checked": len(outcomes) - len(verdicts),
-        "two whole nodes waited for the third": f"{waits} of {sum(outage.two_suffice for outage in outages)}",
+        "two whole nodes waited for the third": f"{sum(waits)} of {len(waits)}",
         "median seconds until service resumed": f"{statistics.median(times_s):.0f}" if times_s else "-",
         "acknowledged records checked": sum(outcome.new_records for outcome in outcomes),
     }
@@ -62,7 +62,7 @@ def _run(arguments: argparse.Namespace) -> int:
     say(f"disks and logs: {base}")
     outcomes = list(play(side, outages, base, arguments.timeout))
     print(f"| Seed {arguments.seed} | {side.name} |\n|---|---|")
-    for title, count in _counts(outages, outcomes).items():
+    for title, count in _counts(outcomes).items():
         print(f"| {title} | {count} |")
     if any(outcome.waited_for_third or not outcome.is_survived for outcome in outcomes):
         return 1

@@ -31,8 +31,8 @@ class Outcome:
     verdict: Verdict | None = None
     """None if even the operator could not make the topics readable."""
     interventions: list[str] = field(default_factory=list)
-    waited_for_third: bool = False
-    """Two whole nodes did not serve without the third."""
+    waited_for_third: bool | None = None
+    """Whether two whole nodes did not serve without the third; None if they did not have to."""
     resumed_after_s: float | None = None
     """From the start of the last node that was needed to a commit in every partition, without an operator."""
     new_records: int = 0
@@ -143,10 +143,12 @@ class _Stage:
         if last.rolls_voter_back:
             self._wait(lambda: any(cluster.is_registered(back.node) for back in early))
         if outage.is_last_late:
-            if self._serves(None if outage.two_suffice else _LATE_S):
+            must_serve = outage.two_suffice(flushes=cluster.flushes)
+            serves = self._serves(None if must_serve else _LATE_S)
+            outcome.waited_for_third = not serves if must_serve else None
+            if serves:
                 outcome.resumed_after_s = round(time.monotonic() - begun_s, 1)
-            elif outage.two_suffice:
-                outcome.waited_for_third = True
+            elif must_serve:
                 self._log_state()
         time.sleep(last.pause_s)
         cluster.start(last.node)

@@ -54,9 +54,11 @@ class Outage:
     is_last_late: bool = False
     """The last node stays away until the others have had time to serve without it."""
 
-    @property
-    def two_suffice(self) -> bool:
-        """Whether service must resume before the last node returns."""
+    def two_suffice(self, *, flushes: bool) -> bool:
+        """Whether service must resume before the last node returns. ``flushes`` is the setting they return with."""
+        if self.is_power_failure and not flushes:
+            # A node cannot tell whether flushing was switched off before the power failure or after it.
+            return False
         return self.is_last_late and all(early.fate is Fate.WHOLE for early in self.returns[:-1])
 
     @property

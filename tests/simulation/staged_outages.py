@@ -45,6 +45,19 @@ def two_of_three_return(simulation: Simulation) -> None:
     simulation.nemesis.begin_outage(_outage(simulation, is_late=True))
 
 
+def _two_have(simulation: Simulation, fate: Fate) -> None:
+    intact, *others = simulation.brokers
+    simulation.nemesis.begin_outage(Outage((Return(intact, 8.0), *(Return(each, 0.0, fate) for each in others))))
+
+
+def two_return_empty(simulation: Simulation) -> None:
+    _two_have(simulation, Fate.EMPTY)
+
+
+def two_return_as_old_copies(simulation: Simulation) -> None:
+    _two_have(simulation, Fate.OLD_COPY)
+
+
 def last_in_sync_loses_its_tail(simulation: Simulation) -> None:
     """The others have stopped cleanly, and return after it."""
     last, *others = simulation.brokers

@@ -33,6 +33,13 @@ def test_nothing_is_lost(stage: Stage, scenario: Scenario) -> None:
     assert verdict.acknowledged > 30
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("scenario", [BROKERS, NODES], ids=["brokers", "nodes"])
+@pytest.mark.parametrize("stage", [staged.two_return_empty, staged.two_return_as_old_copies])
+def test_the_only_intact_copy_is_kept(stage: Stage, scenario: Scenario) -> None:
+    assert play(stage, 0, scenario).violations == []
+
+
 def restarted_replicas_are_trusted(patch: Patch) -> None:
     patch.setattr(leadership.Situation, "has_restarted", lambda *_: False)
 

@@ -190,8 +190,6 @@ class Computer(ABC, Generic[P]):
         """Whether the program was asked to stop and still runs."""
         self.is_out_of_service = False
         """Whether it must not be started: the operator who took it out of service will do that."""
-        self.is_empty = False
-        """Whether it is out of service because it has lost its disk."""
         self.refuses = False
         """Whether the program ended because it found damage on the disk."""
         self._damaged: list[Path] = []
@@ -369,16 +367,6 @@ class Computer(ABC, Generic[P]):
     def is_spoiled(self) -> bool:
         """Whether some file's content is not what was written."""
         return bool(self._damaged)
-
-    def lose_disk(self) -> None:
-        """Take the computer out of service, with an empty disk in it."""
-        self.is_out_of_service = self.is_empty = True
-        if self.is_up:
-            self._end(silently=True)
-        self.trace.tell(self.host.name, "gets an empty disk")
-        self.disk.replace(self.data_directory)
-        self.refuses = False
-        self._damaged.clear()
 
     def _die_within(self, call: str) -> None:
         """The disk has come to the call within which the power is to fail."""

@@ -195,6 +195,10 @@ class BrokerNemesis(Nemesis[Computer[Any]]):
 
     # Faults at chosen moments
 
+    def _kill_after(self, delay_s: float, broker: BrokerComputer) -> None:
+        """A calm outage that has begun meanwhile cancels the kill, as it does all other faults."""
+        self._timeline.after(delay_s, lambda: self._is_calm or broker.kill())
+
     def _kill_in_a_change(self) -> None:
         """Kill the next leader that asks for other in-sync replicas, before or soon after it gets them."""
         brokers = [each for each in self._computers if isinstance(each, BrokerComputer)]
@@ -205,7 +209,7 @@ class BrokerNemesis(Nemesis[Computer[Any]]):
                 return
             changing = [each for each in brokers if each.wants_other_isr]
             if changing:
-                self._timeline.after(self._chance.uniform(0, self._chance.choice(_KILL_WITHIN_S)), changing[0].kill)
+                self._kill_after(self._chance.uniform(0, self._chance.choice(_KILL_WITHIN_S)), changing[0])
             else:
                 self._timeline.after(_LOOK_S, look)
 
@@ -228,7 +232,7 @@ class BrokerNemesis(Nemesis[Computer[Any]]):
                 for partition, (epoch, leader) in broker.leaders.items():
                     if epoch > known.get(partition, (epoch, leader))[0] and leader in brokers and leader != number:
                         delay_s = self._chance.uniform(0, self._chance.choice(_KILL_SUCCESSOR_WITHIN_S))
-                        self._timeline.after(delay_s, brokers[leader].kill)
+                        self._kill_after(delay_s, brokers[leader])
                         return
             self._timeline.after(_LOOK_CLOSELY_S, look)
 

@@ -133,7 +133,7 @@ class Nemesis(ABC, Generic[C]):
         self._timeline.after(self._chance.expovariate(1 / self._mean_pause_s), self._strike)
 
     def _strike(self) -> None:
-        if self._outages is not None and self._outages.current is not None and self._outages.current.is_calm:
+        if self._is_calm:
             self._plan()
         elif not self._is_over and self._kinds:
             weights = [weight for _, weight in self._kinds.values()]
@@ -170,6 +170,10 @@ class Nemesis(ABC, Generic[C]):
     def is_in_outage(self) -> bool:
         """Whether a computer has yet to return from an outage."""
         return self._outages is not None and self._outages.current is not None
+
+    @property
+    def _is_calm(self) -> bool:
+        return self._outages is not None and self._outages.current is not None and self._outages.current.is_calm
 
     def begin_outage(self, outage: Outage) -> bool:
         """Play an outage. False if another one is under way, or the faults are over."""

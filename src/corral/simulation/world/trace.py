@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import logging
+import traceback
 from collections import Counter
 from typing import TYPE_CHECKING
 
@@ -63,6 +64,8 @@ class LogsInTrace(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         """See the base class."""
         self._trace.aside(current_host(), f"{record.levelname.lower()}: {record.getMessage()}")
+        if record.exc_info and isinstance(error := record.exc_info[1], Exception):
+            self._trace.aside(current_host(), "".join(traceback.format_exception(error)).rstrip())
 
 
 def current_host() -> str:

@@ -240,7 +240,8 @@ class ShareStates:
     def _delete_old(self, partition: int) -> None:
         """Keep a partition short: everything before the oldest snapshot can go, and that one is replaced."""
         end_offset = self._journal.end_offset(partition)
-        if end_offset < self._next_deletion.get(partition, 0):
+        # A write that fails the disk unloads the partition before it returns.
+        if not self._shards.get(partition) or end_offset < self._next_deletion.get(partition, 0):
             return
         self._next_deletion[partition] = end_offset + _RECORDS_MAX // 10
         key, oldest = min(self._shards[partition].items(), key=lambda item: item[1].snapshot_offset)

@@ -570,8 +570,8 @@ def losing_history_deleted(patch: Patch) -> None:
 
 
 BUGS = (
-    Bug(empty_voter_votes, ("outage", "kill"), 300, Invariant.PRIMARY_INTEGRITY, seconds=4.0, clients=1),
-    Bug(losing_history_deleted, ("outage", "kill"), 300, Invariant.SET_ASIDE, seconds=4.0, clients=1),
+    Bug(empty_voter_votes, ("outage",), 300, Invariant.PRIMARY_INTEGRITY, seconds=2.0, clients=1),
+    Bug(losing_history_deleted, ("outage",), 300, Invariant.SET_ASIDE, seconds=2.0, clients=1),
     Bug(acknowledged_before_fsync, (*POWER, "slow disk"), 5, Invariant.DURABLE_ACK, pause_s=0.03),
     Bug(log_never_synced, POWER, 5, Invariant.DURABLE_ACK),
     Bug(page_cache_believed, ("failing disk",), 5, Invariant.PROCESS_CONSISTENCY, pause_s=0.03),

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 FILES: Final = ("acceptedEpoch", "currentEpoch", "snapshot", "log", "sync snapshot", "rename snapshot")
 """Kinds of files, and operations on them, within which the power often fails. Epochs and snapshots are written
 rarely."""
+_LAG_MAX_S: Final = 0.6
 
 
 class EnsembleNemesis(Nemesis[Member]):
@@ -50,7 +51,7 @@ class EnsembleNemesis(Nemesis[Member]):
             "failing disk": (self._fail_syncs, 1),
             "bad sector": (self._spoil, 3),
             "lose a disk": (self._outage_of_one, 3),
-            "outage": (self._outage, 4),
+            "outage": (self._outage_after_lag, 4),
             "clock": (self._jump_clock, 1),
             "drift": (self._drift, 0),
             "kill client": (self._kill_client, 2),
@@ -67,7 +68,17 @@ class EnsembleNemesis(Nemesis[Member]):
 
     def plan_outage(self, within_s: float) -> None:
         """Let an outage of all members happen, whichever kinds of faults were drawn."""
-        self._timeline.after(self._chance.uniform(within_s / 4, within_s), self._outage)
+        self._timeline.after(self._chance.uniform(within_s / 4, within_s * 3 / 4), self._outage_after_lag)
+
+    def _outage_after_lag(self) -> bool:
+        """Let a follower fall behind first: while all have every write, any of them may lead."""
+        if self.is_in_outage:
+            return False
+        followers = [each for each in self._computers if each not in self.leaders()]
+        if followers:
+            self._chance.choice(followers).kill()
+        self._timeline.after(self._chance.uniform(0, _LAG_MAX_S), self._outage)
+        return True
 
     def _spoil(self) -> bool:
         """Damage a file while the member is down or while it runs.

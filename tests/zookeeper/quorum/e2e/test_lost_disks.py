@@ -95,3 +95,23 @@ def test_a_quorum_starts_from_the_snapshot_of_another_ensemble(tmp_path: Path) -
             assert all(b"/saved" in tree for tree in await them.trees())
 
     asyncio.run(main())
+
+
+def test_a_survivor_of_a_later_epoch_yields_to_a_majority_that_serves(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with members(tmp_path) as them:
+            for _ in range(2):
+                await them.start(1, 2, 3)
+                await put(them.hosts(), "/old")
+                await them.trees()
+                await them.stop(1, 2, 3)
+            for sid in "12":
+                shutil.rmtree(tmp_path / sid)
+            await them.start(1, 2)
+            await put(them.hosts(1, 2), "/new")
+            await them.start(3)
+            assert all(tree.keys() & {b"/old", b"/new"} == {b"/new"} for tree in await them.trees())
+
+    asyncio.run(main())
+    (place,) = list_set_aside(tmp_path / "3" / "version-2", Kind.HISTORY)
+    assert b"/old" in list_snapshots(place)[0].path.read_bytes()

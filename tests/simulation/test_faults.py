@@ -98,4 +98,4 @@ def test_a_snapshot_that_is_passed_over_though_it_is_needed_is_noticed(monkeypat
     kinds = ("bad sector", "kill", "lose a disk")
     scenario = Scenario(servers=3, seconds=12, kinds=kinds)
     # The first seed is one that found it.
-    assert any(simulate(seed, scenario).violations for seed in (10, *range(80)))
+    assert any(simulate(seed, scenario).violations for seed in (26, *range(80)))

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING, Final
+from pathlib import Path
+from typing import Final
 
 from corral.jute.checksums import adler32
+from corral.simulation.world.computer import Computer
 from corral.system.errors import StorageError
+from corral.zookeeper.quorum.peer import Peer
 from corral.zookeeper.storage.files import (
     ACCEPTED_EPOCH,
     CURRENT_EPOCH,
@@ -17,16 +20,20 @@ from corral.zookeeper.storage.files import (
 )
 from corral.zookeeper.storage.txnlog.format import FRAME, FRAME_AND_ZXID, HEADER, MARK
 
-if TYPE_CHECKING:
-    from corral.simulation.zookeeper.member import Member
-
 _LAST: Final = 1 << 63
+
+
+class MemberComputer(Computer[Peer]):
+    """A computer with the two ``version-2`` directories of a member."""
+
+    snapshots: Path
+    logs: Path
 
 
 class History:
     """The files of a member. The newest log is read only from where the last look ended."""
 
-    def __init__(self, member: Member) -> None:
+    def __init__(self, member: MemberComputer) -> None:
         self._member = member
         self._directory = member.snapshots
         self._life = 0
@@ -125,7 +132,7 @@ class History:
         return self._durable
 
 
-def end_of_history(member: Member) -> int:
+def end_of_history(member: MemberComputer) -> int:
     """The last zxid that a running member has, committed or not."""
     assert member.program is not None
     on_disk, recent = History(member).last_zxid(), member.program.history.recent

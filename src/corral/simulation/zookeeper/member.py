@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.simulation.world.computer import Computer
 from corral.simulation.world.disk import Fate
 from corral.simulation.zookeeper.damage import draw_damage, draw_loss
-from corral.simulation.zookeeper.disk_history import History
+from corral.simulation.zookeeper.disk_history import History, MemberComputer
 from corral.simulation.zookeeper.invariants import Invariant
 from corral.zookeeper.quorum.election.vote import Standing
 from corral.zookeeper.quorum.peer import Peer
@@ -34,7 +33,7 @@ def server_line(sid: int, *, votes: bool) -> str:
     return f"server.{sid}=10.0.0.{sid}:2888:3888:{'participant' if votes else 'observer'};10.0.0.{sid}:2181"
 
 
-class Member(Computer[Peer]):
+class Member(MemberComputer):
     """A computer of the ensemble."""
 
     def __init__(

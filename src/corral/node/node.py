@@ -9,6 +9,7 @@ from contextlib import AsyncExitStack, suppress
 from typing import TYPE_CHECKING, Final
 
 from corral import client
+from corral.kafka.log.dirs.directory import QUORUM_DATA
 from corral.kafka.server.full_disks import live_znodes
 from corral.node.cluster_identity import check_changed_controllers, join_cluster
 from corral.node.quorum_client import QuorumClient
@@ -18,12 +19,14 @@ from corral.system.errors import StorageError
 from corral.system.host import Machine
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
     from pathlib import Path
 
     from corral.kafka.monitor.admin_port import AdminPort
     from corral.kafka.server.config import BrokerConfig
     from corral.kafka.server.full_disks import ReadZnode
     from corral.node.member_settings import MemberSettings
+    from corral.system.metrics.exposition import Metric
     from corral.system.program import Program
 
 log = logging.getLogger(__name__)
@@ -122,6 +125,13 @@ class Node(Services):
         if self.settings.is_controller:
             port.problems = functools.partial(self._problems, port)
         return port
+
+    def _coordination_metrics(self) -> Iterable[Metric]:
+        if not self.settings.is_controller:
+            return ()
+        from corral.zookeeper.server.admin.metrics import set_aside_metric
+
+        return [set_aside_metric(self.settings.metadata_directory / QUORUM_DATA)]
 
     async def _problems(self, port: AdminPort) -> list[str]:
         """A rolling restart must wait for this node's controller too: the broker may be using the other ones.

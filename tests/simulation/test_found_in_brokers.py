@@ -107,7 +107,7 @@ def test_messages_for_the_process_before_are_not_obeyed() -> None:
     calls: list = []
     replies: list = []
     controller = SimpleNamespace(broker_epoch=-1, when_registered=calls.append)
-    handlers = ControllerMessageHandlers(controller, controller_messages=None)
+    handlers = ControllerMessageHandlers(controller, SimpleNamespace(replicas=None), entity_configs=None)
     handlers.handle(SimpleNamespace(reply=replies.append), LeaderAndIsrRequest(broker_epoch=5))
     assert replies == []
     controller.broker_epoch = 6

@@ -105,6 +105,11 @@ class MetadataCache:
             self._forget(name, index)
         return gone
 
+    def has_one_replica(self, topic: str, partition: int) -> bool:
+        """False also for a partition that is not known."""
+        state = self.partition(topic, partition)
+        return state is not None and len(state.replicas) == 1
+
     def on_update(self, listener: Callable[[], object]) -> None:
         """Call ``listener`` after every update."""
         self._listeners.append(listener)

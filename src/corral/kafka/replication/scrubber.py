@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from corral.kafka.client.links import Links
     from corral.kafka.log.partition_log import PartitionLog
     from corral.kafka.log.segment import Segment
-    from corral.kafka.metadata.cache import MetadataCache
     from corral.kafka.protocol.partitions import PartitionKey
     from corral.kafka.records.batch import BatchHeader
     from corral.kafka.replication.partition import Partition
@@ -85,12 +84,11 @@ class Scrubber:
         self._bytes_per_second = bytes_per_second
         self._tasks: list[asyncio.Task[None]] = []
 
-    def start(self, logs: Iterable[tuple[PartitionKey, PartitionLog]], metadata: MetadataCache) -> None:
+    def start(self, logs: Iterable[tuple[PartitionKey, PartitionLog]]) -> None:
         """Begin with the newest segment of each log, because consumers read these first."""
         of_logs = [
             [_Check(key, opened, segment) for segment in reversed(opened.segments) if segment.size]
             for key, opened in sorted(logs)
-            if (state := metadata.partition(*key)) is None or len(state.replicas) > 1
         ]
         checks = [check for same_age in zip_longest(*of_logs) for check in same_age if check is not None]
         if checks and self._bytes_per_second:

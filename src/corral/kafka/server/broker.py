@@ -220,7 +220,7 @@ class Broker:
             await self.socket_server.stop_authentication()
             self.logs.abandon()
             raise
-        self.scrubber.start(self.logs, self.metadata)
+        self.scrubber.start((key, opened) for key, opened in self.logs if not self.metadata.has_one_replica(*key))
         self._restore_detector.start()
         self.is_started = True
 

@@ -124,6 +124,8 @@ class DirectoryIntegrity:
             incidents, has_flushed = last.logs.get(key, (Incidents(replaced=last.generation), last.flushes_by_default))
             if has_flushed and opened.config.flush_messages == 1:
                 self._flushing.add(key)
+            elif opened.config.flush_messages == 1 and opened.synced.recovery_point < opened.end_offset:
+                _sync_earlier_records(opened)
             if opened.has_lost_records or not (was_clean or has_page_cache or key in self._flushing):
                 incidents = incidents._replace(truncated=start.generation)
             elif not was_clean:
@@ -165,6 +167,15 @@ class DirectoryIntegrity:
             return False
         # Records from before the setting may not be synced yet.
         return key in self._flushing or opened.high_watermark <= opened.synced.recovery_point
+
+
+def _sync_earlier_records(opened: PartitionLog) -> None:
+    """``flush.messages=1`` is new, and is to count from this start on."""
+    try:
+        opened.flush()
+    except StorageError as error:
+        log.warning("%s; the replica counts as incomplete", error)
+        opened.has_lost_records = True
 
 
 def _is_current(checkpoint: _Checkpoint | None, start: BrokerStart) -> bool:

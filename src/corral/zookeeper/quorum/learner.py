@@ -218,7 +218,8 @@ class Learning:
                 f"its epoch is {epoch}, but this server has promised {accepted} and has data of {history.current_epoch}"
             )
         told = history.current_epoch if epoch > accepted else -1
-        if epoch > accepted:
+        # Without the file, only the last zxid shows the epoch, and the leader may truncate that.
+        if epoch > accepted or not history.epoch_file.exists():
             history.promise(epoch)
         data = told.to_bytes(4, "big", signed=True)
         needs_tree = lineage is not None and history.integrity.standing is Standing.INCOMPLETE and history.last_zxid > 0

@@ -283,13 +283,17 @@ class _Search:
                 async with asyncio.timeout_at(deadline):
                     await is_checked.wait()
             reads, filesystem, offset = ColdReads(), partition_log.filesystem, 0
+
+            def attempt(search: TimeSearch, budget: Budget) -> TimestampAndOffset | None:
+                return reads.attempt(filesystem, search.run, budget)
+
             timestamp = await reads.run(filesystem, self._timestamp)
             while found is None and timestamp >= 0:
                 search = await reads.run(filesystem, partial(self._next_search, timestamp, offset, upper_offset))
                 if search is None:
                     break
                 try:
-                    found = await work.run(partial(reads.attempt, filesystem, search.run))
+                    found = await work.run(partial(attempt, search))
                 except NotCachedError:
                     # Producers wait for the threads of ``work``, so those must not wait for the disk either.
                     found = await asyncio.to_thread(search.run, Budget())

@@ -129,7 +129,7 @@ WITHOUT_CLIENT_FILES = re.compile(
     r"demo|format|takeover|broker|server|start|status|restart|stop"
     r"|(cluster|ensemble) (init|start|restart|stop)|ensemble status"
     # These connect to neither service.
-    r"|certs init|initialize|purge|simulate|(log|snapshot) \w+|tiers (init|list)"
+    r"|certs init|ensemble accept-loss|initialize|purge|simulate|(log|snapshot) \w+|tiers (init|list)"
     r"|timeline (attach|check|convert|delete|errors|list|query|status)"
 )
 

@@ -56,7 +56,7 @@ def test_every_setting_has_kafkas_name_and_default() -> None:
     """Keys of Kafka 4 are newer than the list. Those of its authorizer and our own are not in it."""
     newer = {"admin.server.", "share.coordinator.", "group.share.", "group.consumer.", "super.users", "allow.everyone"}
     newer |= {"zookeeper.acl.private", "errors.deadletterqueue."}
-    newer |= {"log.set.aside.max.bytes", "log.dir.reserve.bytes"}
+    newer |= {"log.set.aside.max.bytes", "log.dir.reserve.bytes", "replica.scrub.bytes.per.second"}
     newer |= {"group.streams.", "console.", "remote.log.storage.location", "remote.list.offsets.", "cluster.id"}
     for name, group in {"": BrokerConfig, **GROUPS}.items():
         for field in fields(group):

@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from corral.kafka.server.controller_messages import ControllerMessages
     from corral.kafka.server.requests.request import Request
 
-_ControllerMessage = LeaderAndIsrRequest | UpdateMetadataRequest | StopReplicaRequest
 _RESPONSES: Final = {
     LeaderAndIsrRequest: LeaderAndIsrResponse,
     UpdateMetadataRequest: UpdateMetadataResponse,
@@ -46,7 +45,9 @@ class ControllerMessageHandlers:
     controller_messages: ControllerMessages
     entity_configs: EntityConfigs
 
-    def handle(self, request: Request, message: _ControllerMessage) -> Awaitable[None] | None:
+    def handle(
+        self, request: Request, message: LeaderAndIsrRequest | UpdateMetadataRequest | StopReplicaRequest
+    ) -> Awaitable[None] | None:
         """Do what the controller says, unless the message was meant for this broker before its last start."""
         if isinstance(message, LeaderAndIsrRequest) and (topics := self._new_topics(message)):
             return self._apply_with_settings(request, message, topics)
@@ -70,7 +71,9 @@ class ControllerMessageHandlers:
         else:
             self._apply(request, message)
 
-    def _apply(self, request: Request, message: _ControllerMessage) -> None:
+    def _apply(
+        self, request: Request, message: LeaderAndIsrRequest | UpdateMetadataRequest | StopReplicaRequest
+    ) -> None:
         controller = self.controller
         if controller.broker_epoch < 0 <= message.broker_epoch:
             # Only the registration tells which of the two it is.

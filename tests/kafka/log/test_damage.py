@@ -84,6 +84,35 @@ def test_lost_records(stopped: Path, tmp_path: Path, damage: str, config: LogCon
         manager.abandon()
 
 
+@pytest.mark.parametrize("is_clean", [True, False], ids=["clean", "killed"])
+@pytest.mark.parametrize("offset", [0, 6, 15, 16, 17])
+def test_a_wrong_base_offset(stopped: Path, tmp_path: Path, offset: int, is_clean: bool) -> None:
+    for bit in (0, 1, 4, 16, 40, 63):
+        directory = shutil.copytree(stopped, tmp_path / str(bit))
+        with sorted(directory.glob("t-0/*.log"))[offset // 5].open("r+b") as file:
+            file.seek(offset % 5 * BATCH_BYTES)
+            file.write((offset ^ 1 << bit).to_bytes(8))
+        if not is_clean:
+            (directory / ".kafka_cleanshutdown").unlink()
+        manager, log = start(directory)
+        assert log.has_lost_records, bit
+        if log.gap_offset is not None:
+            log.truncate_to(log.gap_offset)
+        assert log.end_offset == offset, bit
+        fill(log)
+        assert everything(log) == VALUES, bit
+        manager.abandon()
+
+
+def test_a_leader_epoch_above_that_of_the_next_batch(stopped: Path, tmp_path: Path) -> None:
+    directory = shutil.copytree(stopped, tmp_path / "copy")
+    flip(max(directory.glob("t-0/*.log")), BATCH_BYTES + 14)
+    (directory / ".kafka_cleanshutdown").unlink()
+    manager, log = start(directory)
+    assert (log.gap_offset, log.leader_epochs.latest) == (16, 2)
+    manager.abandon()
+
+
 def test_other_files_cost_no_record(stopped: Path, tmp_path: Path) -> None:
     chance = random.Random(1)
     names = [path.relative_to(stopped) for path in sorted(stopped.rglob("*")) if path.is_file()]
@@ -120,7 +149,12 @@ def test_compaction_leaves_no_gap_in_a_leader_or_its_follower(tmp_path: Path) ->
     for segment in log.segments:
         follower.append_as_follower(segment.read(0, segment.size), now_ms=0)
     manager.close()
+    # Until a checkpoint has the end, a skip before the last batch looks like a damaged offset.
+    early, log = start(shutil.copytree(tmp_path / "follower", tmp_path / "early"))
+    assert (log.gap_offset, log.end_offset) == (1, 18)
+    early.abandon()
     other.abandon()
+    (tmp_path / "follower" / "replication-offset-checkpoint").write_text("0\n1\nt 0 18\n")
     for name in ("leader", "follower"):
         # Also when the topic is not compacted any more.
         manager, log = start(tmp_path / name)

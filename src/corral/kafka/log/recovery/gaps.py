@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.log.files import LOG
-from corral.kafka.log.segment import NO_OFFSET, NO_TIMESTAMP, find_batch
+from corral.kafka.log.segment import NO_OFFSET, NO_TIMESTAMP, find_batch, read_headers
 from corral.kafka.records.batch import CRC_START
 from corral.system.disk.filesystem import replace_file
 from corral.system.errors import DiskError, StorageError
@@ -73,6 +73,8 @@ class Evidence(NamedTuple):
     """Base offsets of indexes without a log file."""
     segment_ends: Collection[int]
     """Offsets at which a segment is known to have ended."""
+    wrong_headers: Collection[int]
+    """Offsets at which a batch has an implausible offset or leader epoch. Its checksum covers neither."""
 
 
 def find_gaps(
@@ -94,6 +96,16 @@ def find_gaps(
                 yield end, limit
         limit = segment.base_offset
     yield from ((lost, limit) for lost in evidence.lost_segments if lost < limit)
+    yield from ((offset, NO_OFFSET) for offset in evidence.wrong_headers)
+
+
+def skipped_offset(segment: Segment, position: int) -> int | None:
+    """The first offset that the last batch before a position skips, if any. Raises StorageError."""
+    skipped, expected = None, segment.base_offset
+    for _, header in read_headers(segment.file(), 0, position):
+        skipped = expected if header.base_offset > expected else None
+        expected = header.last_offset + 1
+    return skipped
 
 
 def _verify(segment: Segment, limit: int, size: int, interval: int) -> tuple[int, bool]:
@@ -110,7 +122,9 @@ def _verify(segment: Segment, limit: int, size: int, interval: int) -> tuple[int
             return end, True
     position, end = find_intact_end(segment, 0, limit)
     if position < segment.size:
-        return end, False
+        # An offset that is too high shows only when the next batch overlaps it.
+        skipped = skipped_offset(segment, position)
+        return end if skipped is None else skipped, False
     log.warning("%s: building the indexes again", segment.path(LOG))
     segment.clear_indexes()
     segment.index_from(0, interval)

@@ -130,6 +130,7 @@ class _Loading:
         self._progress = progress
         self._synced_end = 0
         self._is_compacted = config.is_compacted
+        self._is_copied = bool(config.corral_copied_by)
         self._has_lost_records = False
         self.has_set_aside = False
         self.set_aside: set[Path] = set()
@@ -170,7 +171,7 @@ class _Loading:
                 log.warning("%s: building the indexes again", segment.path(LOG))
                 self._build_indexes(segment)
         try:
-            end = self._find_end(segments[-1])
+            end = self._find_end(segments[-1], last_stop.recovery_point if last_stop.is_clean else 0)
         except DiskError:
             raise
         except StorageError as error:
@@ -195,9 +196,10 @@ class _Loading:
         never_compacted = max(last_stop.compacted_end, self._synced_end)
         ends.update(each.base_offset for each in segments if each.base_offset > never_compacted)
         known = gaps.KnownDamage.read(self._directory) if gaps.FILE in sizes else gaps.KnownDamage()
-        gap_offset = self._find_gap(segments, checked, gaps.Evidence(lost, ends), known, last_stop, end)
+        wrong = self._update_epochs(epochs, segments, None if has_epochs else segments[0], unchecked, start, end)
+        wrong += self._unconfirmed_skip(segments[-1], last_stop, end)
+        gap_offset = self._find_gap(segments, checked, gaps.Evidence(lost, ends, wrong), known, last_stop, end)
         unfinished.remove_indexes(self._directory, lost, self._filesystem)
-        self._update_epochs(epochs, segments, None if has_epochs else segments[0], unchecked, start, end)
         producers = load_producers(self._directory, segments, snapshots, end, self._filesystem, checked)
         checked_times.restore(self._directory, segments, end, self._filesystem)
         return LoadedLog(segments, epochs, producers, start, end, gap_offset=gap_offset)
@@ -224,6 +226,18 @@ class _Loading:
             self._has_lost_records = True
             unfinished.remove_indexes(self._directory, at_end, self._filesystem)
         return lost - at_end
+
+    def _unconfirmed_skip(self, active: Segment, last_stop: LastStop, end: int) -> list[int]:
+        """Where the last batch skips offsets, unless a checkpoint agrees. The log would win elections with that end."""
+        is_plausible = self._is_copied or end in (last_stop.recovery_point, last_stop.high_watermark)
+        if not active.size or (is_plausible and not self.has_set_aside):
+            return []
+        # The indexes settle the usual case: another batch has the offset before the last one.
+        last = active.find(end - 1)
+        if last is None or last[1] == active.base_offset or active.find(last[1] - 1) != last:
+            return []
+        skipped = gaps.skipped_offset(active, active.size)
+        return [] if skipped is None else [skipped]
 
     def _find_gap(
         self,
@@ -295,6 +309,7 @@ class _Loading:
         limit = segment.base_offset + _MAX_RELATIVE_OFFSET if end is None else end
         position = 0
         next_offset = segment.base_offset
+        claimed = LONG_MAX
         reason = ""
         try:
             while True:
@@ -306,6 +321,8 @@ class _Loading:
             for position, header in segment.headers(start):
                 if not next_offset <= header.base_offset <= header.last_offset < limit:
                     reason = f"its offset is {header.base_offset}, not from {next_offset} to {limit}"
+                    # The wrong offset may be that of the batch before.
+                    claimed = header.base_offset
                 elif segment.file().checksum(position + CRC_START, position + header.size) != header.crc:
                     reason = "its checksum is wrong"
                 if reason:
@@ -320,7 +337,7 @@ class _Loading:
             position = error.offset or 0
             reason = "it is not complete"
         if reason:
-            self._cut(segment, position, reason, was_synced=next_offset < self._synced_end)
+            self._cut(segment, position, reason, was_synced=min(next_offset, claimed) < self._synced_end)
         elif end is not None and next_offset < end and not self._may_have_gaps:
             # A disk may have written the next segment before the end of this one.
             reason = "its last records are missing"
@@ -397,7 +414,8 @@ class _Loading:
         segment.index_from(0, self._index_interval)
         segment.seal()
 
-    def _find_end(self, segment: Segment) -> int:
+    def _find_end(self, segment: Segment, expected: int = 0) -> int:
+        """Raises StorageError, also if the end is not the ``expected`` one; 0 if that is not known."""
         end = segment.base_offset
         if not segment.size:
             return end
@@ -405,6 +423,8 @@ class _Loading:
         for _, header in segment.headers(last[1] if last else 0):
             end = header.last_offset + 1
             segment.seen(header)
+        if expected not in (0, end):
+            raise StorageError(f"the log ends at offset {end} instead of {expected}", segment.path(LOG))
         return end
 
     # Leader epochs
@@ -431,16 +451,25 @@ class _Loading:
         unchecked: Sequence[Segment],
         start: int,
         end: int,
-    ) -> None:
-        """Add the epochs of the batches from a segment on, and drop those of batches that are gone."""
+    ) -> list[int]:
+        """Add the epochs of the batches from a segment on, and drop those of batches that are gone.
+
+        Returns the offsets of batches with a higher epoch than the next one. One of the two is damaged.
+        """
+        wrong = []
         epochs.truncate_to(end)
         for segment in segments if first is not None else [each for each in segments if each in unchecked]:
             position = 0
             while newer := _next_epoch(segment, position, -1 if epochs.latest is None else max(epochs.latest, -1)):
                 position, header = newer
-                epochs.assign(header.leader_epoch, header.base_offset)
                 position += header.size
+                _, following = next(segment.headers(position), newer)
+                if 0 <= following.leader_epoch < header.leader_epoch:
+                    wrong.append(header.base_offset)
+                else:
+                    epochs.assign(header.leader_epoch, header.base_offset)
         epochs.delete_before(start)
+        return wrong
 
 
 def _next_epoch(segment: Segment, position: int, epoch: int) -> tuple[int, BatchHeader] | None:

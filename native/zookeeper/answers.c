@@ -62,7 +62,6 @@ static int end_answers(Answers *a) {
     int result = hand_over(&a->replies, SLOT(connection, in_connection.out));
     if (result == 0) result = increase(connection, in_connection.writes_answered, a->writes);
     if (result == 0) result = set_number(connection, in_connection.write_latency_ms, a->latency_ms);
-    if (result == 0) result = PyDict_SetItem(a->dirty, connection, Py_None);
     Py_CLEAR(a->connection);
     a->writes = 0;
     return result;
@@ -78,6 +77,8 @@ PyObject *finish_answers(Answers *a, int result, Py_ssize_t index) {
 int answer(Answers *a, PyObject *connection, uint32_t xid, int64_t zxid, PyObject *body, int64_t latency_ms) {
     if (a->connection != connection) {
         if (end_answers(a) < 0) return -1;
+        /* Before the watchers of later writes, so that connections are flushed in the order that Python has. */
+        if (PyDict_SetItem(a->dirty, connection, Py_None) < 0) return -1;
         a->connection = Py_NewRef(connection);
     }
     a->writes++;

@@ -84,6 +84,8 @@ class Cluster:
         """Brokers that have said that they are about to stop."""
         self.unreachable: set[int] = set()
         """Brokers whose process seems to have ended, although their sessions have not expired yet."""
+        self.full: set[int] = set()
+        """Brokers with a full disk. They stay in an ISR only if it has no others."""
         self.topics: dict[str, Topic] = {}
         self._offline: set[tuple[str, int, int]] = set()
         """Topic, partition and broker of replicas whose log directory has failed."""
@@ -114,6 +116,8 @@ class Cluster:
         gone = self.brokers.keys() - brokers.keys()
         come = brokers.keys() - self.brokers.keys()
         self.brokers = dict(brokers)
+        full = {broker for broker, live in brokers.items() if live.registration.is_full}
+        changed, self.full = gone | come | (full ^ self.full), full
         self.stopping -= gone | come
         self.unreachable -= gone | come
         self._offline = {each for each in self._offline if each[2] not in gone | come}
@@ -128,7 +132,7 @@ class Cluster:
                 self.send_roles(come.intersection(replicas), topic.name, index)
                 for broker in come:
                     self._messages.tell(broker, topic, index, partition)
-            if not gone.isdisjoint(replicas) or not come.isdisjoint(replicas):
+            if not changed.isdisjoint(replicas):
                 self._to_examine[topic.name, index] = None
             yield _ANNOUNCEMENT_US * (1 + len(come))
         for topic in self.topics.values():
@@ -458,6 +462,12 @@ class Cluster:
             if (known := self.find(topic, partition)) is not None and known.reports:
                 known.reports.pop(broker, None)
             self._to_examine[topic, partition] = None
+        elif not error and (topic, partition, broker) in self._offline:
+            # It has a log again, perhaps a new one. So it must not still count as complete.
+            state, generation = self.newest_state(topic, partition), self.brokers[broker].registration.generation.number
+            if state and state.generations and generation not in (NO_GENERATION, state.candidates.get(broker)):
+                self._offline.remove((topic, partition, broker))
+                self._to_examine[topic, partition] = None
 
     def _deleted(self, name: str, partition: int, broker: int) -> None:
         topic = self.topics.get(name)
@@ -555,7 +565,7 @@ class Cluster:
             if self.is_online(topic, index, broker)
         }
         unreachable = self.unreachable if len(assignment.replicas) > 1 else ()
-        return Situation(assignment, online, self.stopping, unreachable, self.controller_epoch)
+        return Situation(assignment, online, self.stopping | self.full, unreachable, self.controller_epoch)
 
     def state_stored(self, write: StateWrite, state: PartitionState, version: int) -> None:
         """The state znode of a partition contains this now, as written or as another broker has written it."""

@@ -144,6 +144,8 @@ class Controller:
         """
         await self._register()
         self._task = asyncio.get_running_loop().create_task(self._run(), name="controller")
+        if self.registration != self._registered:
+            self._update_registration()
 
     async def stop(self) -> None:
         """Stop controlling. The registration, and the place as the controller, go when the client is closed."""
@@ -203,6 +205,11 @@ class Controller:
         if endpoints != self.registration.endpoints:
             self.registration = self.registration._replace(endpoints=endpoints)
             self._update_registration()
+
+    def report_space(self, *, is_full: bool) -> None:
+        """Say in the registration whether a disk is full. Then other brokers take over what they can."""
+        self.registration = self.registration._replace(is_full=is_full)
+        self._update_registration()
 
     def _update_registration(self) -> None:
         if self._task is not None and (self._updating is None or self._updating.done()):

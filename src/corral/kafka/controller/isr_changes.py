@@ -98,6 +98,7 @@ def _check(
         is_eligible = (
             cluster.is_online(topic, wanted.partition_index, broker)
             and not cluster.is_leaving(broker)
+            and (broker not in cluster.full or current.leader in cluster.full)
             and epochs.get(broker, -1) in (-1, cluster.brokers[broker].epoch)
         )
         if not is_eligible:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import zlib
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,12 +23,19 @@ _FENCE: Final = " (used by Corral, so Apache Kafka must not start here)"
 """Follows the version. Apache Kafka refuses such a file before it opens any log, and quotes this text."""
 CLEAN_SHUTDOWN: Final = ".kafka_cleanshutdown"
 PARTITION_METADATA: Final = "partition.metadata"
+_CHECKSUM: Final = ("corral:checksum", 0)
+"""No topic can have this name. Other brokers ignore the entry, and leave it out when they write the file."""
 
 
 def encode_offsets(offsets: Iterable[tuple[str, int, int]]) -> bytes:
     """A checkpoint file of topics, partitions and offsets."""
     lines = [f"{topic} {partition} {offset}\n" for topic, partition, offset in offsets]
     return f"0\n{len(lines)}\n{''.join(lines)}".encode()
+
+
+def with_checksum(offsets: list[tuple[str, int, int]]) -> list[tuple[str, int, int]]:
+    """Add an entry by which :func:`read_offsets` notices damage, for offsets that would delete records."""
+    return [*offsets, (*_CHECKSUM, zlib.crc32(encode_offsets(offsets)))] if offsets else []
 
 
 def read_offsets(path: Path) -> dict[PartitionKey, int]:
@@ -46,6 +54,9 @@ def read_offsets(path: Path) -> dict[PartitionKey, int]:
         is_whole = False
     if not is_whole:
         raise StorageError("this is not a complete list of offsets", path)
+    checksum = offsets.pop(_CHECKSUM, None)
+    if checksum is not None and checksum != zlib.crc32(encode_offsets((*key, at) for key, at in offsets.items())):
+        raise StorageError("the checksum of the offsets is wrong", path)
     return offsets
 
 

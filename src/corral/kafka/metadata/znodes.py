@@ -159,6 +159,8 @@ class Registration(NamedTuple):
     features: tuple[tuple[str, int, int], ...] = ()
     """Features that the broker supports, each with its lowest and its highest level."""
     generation: Generation = Generation()
+    is_full: bool = False
+    """Whether a log directory takes no records for lack of space."""
 
     def encode(self, timestamp_ms: int) -> bytes:
         plain = next((each for each in self.endpoints if each.security_protocol == "PLAINTEXT"), None)
@@ -176,6 +178,8 @@ class Registration(NamedTuple):
             value["rack"] = self.rack
         if self.generation.number != NO_GENERATION:
             value["corral_generation"] = self.generation._asdict()
+        if self.is_full:
+            value["corral_full"] = True
         return _dump(value)
 
     @classmethod
@@ -193,7 +197,7 @@ class Registration(NamedTuple):
                 for name, levels in (value.get("features") or {}).items()
             )
             generation = _parse_generation(value.get("corral_generation"))
-            return cls(broker_id, tuple(endpoints), value.get("rack"), features, generation)
+            return cls(broker_id, tuple(endpoints), value.get("rack"), features, generation, "corral_full" in value)
 
 
 def known_broker_path(broker_id: int) -> str:

@@ -420,6 +420,8 @@ class Broker:
         )
         member.create_controller(self.endpoints, self.config.broker_rack, self._send_as_controller)
         self.controller = member.controller
+        self.logs.on_space = lambda: self.controller.report_space(is_full=bool(self.logs.full_directories))
+        self.logs.on_space()
         self.coordinator_topics = CoordinatorTopics(self.limited_log, self.metadata, member.topics)
         self._log_offsets = LogOffsetHandlers(self.batch_work, self.loop, self.metadata, self.replicas, self.tiers)
         self._offset_search = OffsetSearch(self.links, self._log_offsets, self.metadata, self.node_id)

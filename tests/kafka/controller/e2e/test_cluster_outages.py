@@ -246,6 +246,50 @@ def test_damage_that_the_start_does_not_read_is_repaired_from_another_replica(tm
     run(test())
 
 
+def test_a_damaged_start_offset_deletes_nothing(tmp_path):
+    async def test():
+        async with with_two_records(tmp_path) as cluster:
+            await cluster.stop(3)
+            await cluster.stop(2)
+            await until(lambda: leader(cluster) and leader(cluster).high_watermark)
+            leader(cluster).delete_before(1)
+            await cluster.stop(1)
+            path = tmp_path / "logs-1" / "log-start-offset-checkpoint"
+            assert "t 0 1\n" in path.read_text()
+            path.write_text(path.read_text().replace("t 0 1\n", "t 0 3\n"))
+            await start(cluster, 1, 2, 3)
+            await write(cluster, 2)
+            assert leader(cluster).start_offset <= 1
+
+    run(test())
+
+
+def test_a_replica_with_a_damaged_topic_id_is_copied_again(tmp_path):
+    async def test():
+        async with with_two_records(tmp_path) as cluster:
+            await kill_all(cluster)
+            (tmp_path / "logs-1/t-0/partition.metadata").write_text("version: 0\ntopic_id: " + "B" * 21 + "A")
+            await start(cluster, 1, 2, 3)
+            await until(lambda: cluster.is_whole("t"))
+            await write(cluster, 2)
+
+    run(test())
+
+
+def test_a_full_broker_stays_out_of_the_isr_until_it_has_space(tmp_path):
+    async def test():
+        async with with_two_records(tmp_path) as cluster:
+            full = cluster.brokers[leader(cluster).leader]
+            full.controller.report_space(is_full=True)
+            await until(lambda: any(broker.isr_requests.failures for broker in cluster.brokers.values()))
+            await write(cluster, 2)
+            assert full.node_id not in leader(cluster).isr
+            full.logs.on_space()
+            await until(lambda: cluster.is_whole("t"))
+
+    run(test())
+
+
 def test_a_new_replica_has_the_settings_of_its_topic_before_the_notification(tmp_path):
     async def test():
         async with broker_cluster(tmp_path, brokers=2) as cluster:

@@ -22,6 +22,7 @@ from corral.kafka.log.checkpoints import (
     encode_offsets,
     is_broker_shutdown,
     read_offsets,
+    with_checksum,
 )
 from corral.kafka.log.dirs.integrity import BrokerStart, DirectoryIntegrity
 from corral.kafka.log.partition_log import PartitionLog
@@ -198,7 +199,7 @@ class LogDirectory:
             self._recorded = {key: each.synced.recovery_start for key, each in logs}
             starts = [(*key, each.start_offset) for key, each in logs if each.start_offset > each.first_stored_offset]
             self._write(RECOVERY_POINTS, [(*key, point) for key, point in self._recorded.items()])
-            self._write(START_OFFSETS, starts)
+            self._write(START_OFFSETS, with_checksum(starts))
             self._write(HIGH_WATERMARKS, [(*key, each.high_watermark) for key, each in logs])
             self._write(CLEANED_OFFSETS, [(*key, each.compacted_end) for key, each in logs if each.compacted_end])
 

@@ -186,6 +186,8 @@ class Maintenance:
         for _, opened in self._logs:
             # This also chooses the path of appends.
             opened.config = opened.config
+        if self._logs.on_space is not None:
+            self._logs.on_space()
 
     def _is_short_of_space(self, directory: LogDirectory) -> bool:
         """Look at the disk of a directory, and have its reserve written if that is due."""

@@ -99,6 +99,8 @@ class LogManager:
         """Called when more of a log may be acknowledged because it is on the disk now."""
         self.on_shortened: Callable[[PartitionLog], None] | None = None
         """Called when retention has removed records from the beginning of a log."""
+        self.on_space: Callable[[], None] | None = None
+        """Called when ``full_directories`` has changed."""
         self.is_known: Callable[[str, int], bool] = lambda _topic, _partition: True
         """Whether the cluster has assigned a partition to this broker, and the settings of its topic are known."""
         self.on_closed: Callable[[PartitionLog], None] | None = None

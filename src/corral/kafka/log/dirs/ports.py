@@ -22,6 +22,7 @@ class Logs(Protocol):
     directories: list[LogDirectory]
     on_flushed: Callable[[PartitionLog], None] | None
     on_shortened: Callable[[PartitionLog], None] | None
+    on_space: Callable[[], None] | None
 
     def __iter__(self) -> Iterator[tuple[PartitionKey, PartitionLog]]: ...
     def managed(self) -> Iterator[tuple[PartitionKey, PartitionLog]]: ...

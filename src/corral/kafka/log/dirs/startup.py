@@ -32,7 +32,7 @@ class Contents(NamedTuple):
 def scan(directory: Path) -> Contents:
     """Sort the entries of a log directory by their names. Raises OSError."""
     contents = Contents([], [], [])
-    for path in directory.iterdir():
+    for path in sorted(directory.iterdir()):
         if marked_partition(path.name, DELETE) is not None:
             log.info("Deleting %s, which was marked for deletion before this start", path)
             contents.deleted.append(path)

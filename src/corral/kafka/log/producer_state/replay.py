@@ -41,7 +41,7 @@ _REPLAYED_AT_ONCE: Final = 1000
 
 def find_snapshots(directory: Path) -> list[int]:
     """The offsets at which snapshots were taken."""
-    return [int(path.stem) for path in directory.glob(f"*{PRODUCER_SNAPSHOT}") if path.stem.isdecimal()]
+    return sorted(int(path.stem) for path in directory.glob(f"*{PRODUCER_SNAPSHOT}") if path.stem.isdecimal())
 
 
 def load_producers(

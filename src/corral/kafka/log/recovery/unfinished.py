@@ -72,7 +72,7 @@ def _sizes(directory: Path) -> dict[str, int]:
     with os.scandir(directory) as entries:
         return {
             entry.name: entry.stat().st_size
-            for entry in entries
+            for entry in sorted(entries, key=lambda entry: entry.name)
             if entry.is_file() and (entry.name[:_OFFSET_DIGITS].isdecimal() or not entry.name.endswith(_WITH_OFFSET))
         }
 

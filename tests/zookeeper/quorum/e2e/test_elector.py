@@ -17,6 +17,7 @@ from corral.zookeeper.quorum.election.vote import Notification, Role, Vote, deco
 from corral.zookeeper.quorum.ensemble import Ensemble
 from corral.zookeeper.server.config import QuorumConfig
 from tests.support.quorum.ensembles import ensemble_on_free_ports
+from tests.support.waiting import until
 
 PATIENCE_S = 20
 NO_FILES: Any = SimpleNamespace(propose=lambda *_: None, commit=lambda *_: None, withdraw=lambda: None)
@@ -149,6 +150,10 @@ def test_connection_that_takes_nothing_any_more_ends() -> None:
             for each in electors:
                 await each.start()
             await asyncio.gather(*[each.elect(0, 0) for each in electors])
+            # Both have dialled, so the first connection may be replaced just now.
+            await until(
+                lambda: sum(not link.is_closing() for each in electors for link in each.links._links.values()) == 2
+            )
             connections = [link.get_extra_info("socket") for each in electors for link in each.links._links.values()]
             limits = [each.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) for each in connections]
             for each in electors:

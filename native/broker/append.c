@@ -6,6 +6,7 @@
 #include "broker/producer_state.h"
 #include "records/records.h"
 #include "broker/segment.h"
+#include "threads/data_threads.h"
 
 enum { QUICK_BATCH_BYTES = 2 << 20 }; /* see `has_right_timestamp` */
 
@@ -46,12 +47,24 @@ static bool takes_leaders_append(PyObject *log, int64_t leader_epoch, SegmentPla
     return takes_plain_appends(log) && latest_epoch(log) == leader_epoch && plan_segment(active_segment(log), plan);
 }
 
+static bool place_batch(PyObject *log, RecordBatch *batch, SegmentPlan *plan) {
+    batch->base_offset = int_in(log, in_log.end_offset);
+    batch->leader_epoch = (int32_t)latest_epoch(log);
+    return plan_batch(log, active_segment(log), batch, plan);
+}
+
+/* Whether a batch is the next one of its producer. `*producer` is NULL if the log knows none. */
+static Outcome check_sequence(PyObject *log, const RecordBatch *batch, PyObject **producer) {
+    *producer = NULL;
+    if (batch->producer_id < 0) return HANDLED;
+    if (!(*producer = find_producer(log, batch)) && PyErr_Occurred()) return RAISED;
+    return (*producer ? is_next_batch(*producer, batch) : is_first_batch(batch)) ? HANDLED : DECLINED;
+}
+
 /* `_store` in `leader_append.py` */
 static Outcome store(PyObject *log, PyObject *producer, RecordBatch *batch, SegmentPlan *plan) {
     PyObject *segment = active_segment(log);
-    batch->base_offset = int_in(log, in_log.end_offset);
-    batch->leader_epoch = (int32_t)latest_epoch(log);
-    if (!plan_batch(log, segment, batch, plan)) return DECLINED;
+    if (!place_batch(log, batch, plan)) return DECLINED;
     uint8_t sent_header[BATCH_HEADER_BYTES];
     memcpy(sent_header, batch->data, BATCH_HEADER_BYTES);
     assign_header(batch);
@@ -70,13 +83,10 @@ Outcome append_as_leader(PyObject *log, RecordBatch batch, int64_t leader_epoch,
     PyObject *producer = NULL;
     SegmentPlan plan;
     if (!takes_leaders_append(log, leader_epoch, &plan)) return DECLINED;
-    if (batch.producer_id >= 0) {
-        if (!(producer = find_producer(log, &batch)) && PyErr_Occurred()) return RAISED;
-        if (!(producer ? is_next_batch(producer, &batch) : is_first_batch(&batch))) return DECLINED;
-    }
-    Outcome outcome = admit_batch(SLOT(log, in_log.rules), &batch, now_ms, budget);
+    Outcome outcome = check_sequence(log, &batch, &producer);
+    if (outcome == HANDLED) outcome = admit_batch(SLOT(log, in_log.rules), &batch, now_ms, budget);
     if (outcome == HANDLED) outcome = store(log, producer, &batch, &plan);
-    *appended = (Appended){batch.base_offset, batch.attributes & BATCH_LOG_APPEND_TIME ? batch.max_timestamp : -1};
+    *appended = appended_of(&batch);
     return outcome;
 }
 
@@ -108,7 +118,6 @@ static bool has_right_timestamp(const RecordBatch *batch) {
 static Outcome check_replicated(PyObject *log, PyObject *segment, uint8_t *at, uint8_t *end) {
     SegmentPlan plan;
     if (!takes_plain_appends(log) || !plan_segment(segment, &plan)) return DECLINED;
-    bool trusts_headers = SLOT(segment, in_segment.checked_times) == Py_None;
     int64_t next_offset = int_in(log, in_log.end_offset);
     for (RecordBatch batch; at < end; at += batch.size) {
         if (!read_batch(at, end - at, &batch)) return DECLINED;
@@ -118,24 +127,107 @@ static Outcome check_replicated(PyObject *log, PyObject *segment, uint8_t *at, u
         if (batch.leader_epoch > latest_epoch(log) || !plan_batch(log, segment, &batch, &plan)) return DECLINED;
         if (batch.producer_id >= 0 && !is_first_batch(&batch) && !find_producer(log, &batch))
             return PyErr_Occurred() ? RAISED : DECLINED;
-        if (!has_right_checksum(&batch) || (trusts_headers && !has_right_timestamp(&batch))) return DECLINED;
         next_offset = last_offset_of(&batch) + 1;
     }
     return HANDLED;
+}
+
+static bool trusts_headers_of(PyObject *segment) { return SLOT(segment, in_segment.checked_times) == Py_None; }
+
+/* It needs no GIL. */
+static bool are_intact(uint8_t *at, uint8_t *end, bool trusts_headers) {
+    for (RecordBatch batch; read_batch(at, end - at, &batch); at += batch.size)
+        if (!has_right_checksum(&batch) || (trusts_headers && !has_right_timestamp(&batch))) return false;
+    return true;
+}
+
+/* Returns -1 with an exception. */
+static int note_batches(PyObject *log, uint8_t *at, uint8_t *end) {
+    for (RecordBatch batch; read_batch(at, end - at, &batch); at += batch.size) {
+        PyObject *producer = batch.producer_id >= 0 ? find_producer(log, &batch) : NULL;
+        if ((!producer && PyErr_Occurred()) || note_batch(log, active_segment(log), producer, &batch) < 0) return -1;
+    }
+    return 0;
 }
 
 Outcome append_as_follower(PyObject *log, uint8_t *batches, Py_ssize_t size) {
     PyObject *segment = active_segment(log);
     uint8_t *end = batches + size;
     Outcome outcome = check_replicated(log, segment, batches, end);
+    if (outcome == HANDLED && !are_intact(batches, end, trusts_headers_of(segment))) return DECLINED;
     if (outcome == HANDLED) outcome = write_segment(segment, batches, size);
-    if (outcome != HANDLED) return outcome;
-    RecordBatch batch;
-    for (uint8_t *at = batches; read_batch(at, end - at, &batch); at += batch.size) {
-        PyObject *producer = batch.producer_id >= 0 ? find_producer(log, &batch) : NULL;
-        if ((!producer && PyErr_Occurred()) || note_batch(log, segment, producer, &batch) < 0) return RAISED;
-    }
+    return outcome == HANDLED && note_batches(log, batches, end) < 0 ? RAISED : outcome;
+}
+
+static Outcome add_to_group(AppendGroup *group, PyObject *partition, const RecordBatch *batch, bool is_of_leader) {
+    PyObject *segment = active_segment(SLOT(partition, in_partition.log)), *file = SLOT(segment, in_segment.file);
+    /* The file system of a test or of a simulation is Python code. */
+    if (group->count == GROUP_APPENDS_MAX || !Py_IS_TYPE(SLOT(segment, in_segment.filesystem), broker.file_system))
+        return DECLINED;
+    for (int i = 0; i < group->count; i++)
+        if (group->appends[i].file == file) return DECLINED;
+    group->appends[group->count++] = (PlannedAppend){
+        .partition = Py_NewRef(partition),
+        .file = Py_NewRef(file),
+        .descriptor = (int)int_in(file, in_file.descriptor),
+        .position = int_in(segment, in_segment.size),
+        .batch = *batch,
+        .is_of_leader = is_of_leader,
+        .trusts_headers = trusts_headers_of(segment),
+    };
     return HANDLED;
+}
+
+Outcome plan_leaders_append(AppendGroup *group, PyObject *partition, RecordBatch batch, const Summary *summary,
+                            int64_t now_ms) {
+    PyObject *log = SLOT(partition, in_partition.log), *producer;
+    SegmentPlan plan;
+    if (!takes_leaders_append(log, int_in(partition, in_partition.leader_epoch), &plan)) return DECLINED;
+    Outcome outcome = check_sequence(log, &batch, &producer);
+    if (outcome != HANDLED) return outcome;
+    if (!admit_inspected_batch(SLOT(log, in_log.rules), &batch, summary, now_ms) || !place_batch(log, &batch, &plan))
+        return DECLINED;
+    return add_to_group(group, partition, &batch, true);
+}
+
+Outcome plan_followers_append(AppendGroup *group, PyObject *partition, uint8_t *batches, Py_ssize_t size) {
+    PyObject *log = SLOT(partition, in_partition.log);
+    Outcome outcome = check_replicated(log, active_segment(log), batches, batches + size);
+    return outcome == HANDLED ? add_to_group(group, partition, &(RecordBatch){batches, size}, false) : outcome;
+}
+
+/* In a thread. If the write fails, Python writes again at the same position, and finds the reason. */
+static void write_planned(void *group, int index) {
+    PlannedAppend *append = &((AppendGroup *)group)->appends[index];
+    const RecordBatch *batch = &append->batch;
+    uint8_t sent_header[BATCH_HEADER_BYTES];
+    memcpy(sent_header, batch->data, BATCH_HEADER_BYTES);
+    if (append->is_of_leader)
+        assign_header(batch);
+    else if (!are_intact(batch->data, batch->data + batch->size, append->trusts_headers))
+        return;
+    append->is_written = pwrite(append->descriptor, batch->data, (size_t)batch->size, append->position) == batch->size;
+    if (append->is_of_leader && !append->is_written) memcpy(batch->data, sent_header, BATCH_HEADER_BYTES);
+}
+
+int append_group(AppendGroup *group, PyObject *threads) {
+    int64_t bytes = 0;
+    for (int i = 0; i < group->count; i++) bytes += group->appends[i].batch.size;
+    run_appends((DataThreads *)threads, &(Job){write_planned, NULL, group, group->count}, bytes);
+    for (PlannedAppend *append = group->appends; append < group->appends + group->count; append++) {
+        if (!append->is_written) continue;
+        PyObject *log = SLOT(append->partition, in_partition.log);
+        if (note_batches(log, append->batch.data, append->batch.data + append->batch.size) < 0) return -1;
+        if (add_to(log, in_log.written_batches, append->is_of_leader) < 0) return -1;
+    }
+    return 0;
+}
+
+void release_group(AppendGroup *group) {
+    for (int i = 0; i < group->count; i++) {
+        Py_DECREF(group->appends[i].partition);
+        Py_DECREF(group->appends[i].file);
+    }
 }
 
 static PyObject *append(PyObject *module, PyObject *args) {

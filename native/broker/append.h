@@ -9,6 +9,7 @@
 
 #include "broker/broker_objects.h"
 #include "records/record_batch.h"
+#include "records/records.h"
 
 /* `LeaderEpochs.latest`; -1 if there is none. */
 static inline int64_t latest_epoch(PyObject *log) {
@@ -32,5 +33,39 @@ Outcome append_for_coordinator(PyObject *log, RecordBatch batch, int64_t leader_
 
 /* `PartitionLog.append_as_follower`: all of the batches, or none. */
 Outcome append_as_follower(PyObject *log, uint8_t *batches, Py_ssize_t size);
+
+/* Appends to several logs, which threads write at the same time. The event loop plans each append, waits for the
+ * writes, and then notes those that have succeeded. Nothing may change the logs in between. So a log never knows of a
+ * batch that is not in its file, and no write is under way while the loop does anything else. */
+
+enum { GROUP_APPENDS_MAX = 128 };
+
+typedef struct {
+    PyObject *partition, *file; /* owned */
+    int descriptor;
+    int64_t position;
+    RecordBatch batch; /* for a follower, only `data` and `size`: those of all its batches */
+    bool is_of_leader, trusts_headers, is_written;
+} PlannedAppend;
+
+typedef struct {
+    int count;
+    PlannedAppend appends[GROUP_APPENDS_MAX];
+} AppendGroup;
+
+/* These add to a group what `append_as_leader` and `append_as_follower` would do. They also decline a partition that
+ * the group has already. */
+Outcome plan_leaders_append(AppendGroup *group, PyObject *partition, RecordBatch batch, const Summary *summary,
+                            int64_t now_ms);
+Outcome plan_followers_append(AppendGroup *group, PyObject *partition, uint8_t *batches, Py_ssize_t size);
+
+/* Sets each `is_written`. Where it is false, the log and the batch are as before. Returns -1 with an exception. */
+int append_group(AppendGroup *group, PyObject *threads);
+
+void release_group(AppendGroup *group);
+
+static inline Appended appended_of(const RecordBatch *batch) {
+    return (Appended){batch->base_offset, batch->attributes & BATCH_LOG_APPEND_TIME ? batch->max_timestamp : -1};
+}
 
 #endif

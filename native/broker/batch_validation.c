@@ -1,7 +1,6 @@
 #include "broker/batch_validation.h"
 
-#include "broker/codec_libraries.h"
-#include "records/decompression.h"
+#include "records/codecs.h"
 #include "records/records.h"
 
 enum {
@@ -45,19 +44,11 @@ static Outcome summarize_through_python(const RecordBatch *batch, int codec, PyO
 
 /* `*size` is that of the records, or -1 if they were not decompressed. */
 static Outcome summarize_small(const RecordBatch *batch, int codec, int64_t room, Summary *summary, Py_ssize_t *size) {
-    static uint8_t buffer[SMALL_RECORDS_BYTES]; /* guarded by the GIL, which the libraries release */
-    const uint8_t *body = batch->data + BATCH_HEADER_BYTES;
-    Py_ssize_t body_bytes = batch->size - BATCH_HEADER_BYTES;
-    if (codec == CODEC_LZ4 || codec == CODEC_SNAPPY) {
-        *size = (codec == CODEC_LZ4 ? decompress_lz4 : decompress_snappy)(body, body_bytes, buffer, room);
-        return *size < 0 ? DECLINED : summarize_records(batch, buffer, *size, summary);
-    }
-    PyObject *records = (codec == CODEC_GZIP ? decompress_gzip : decompress_zstd)(body, body_bytes, room);
-    if (!records) return PyErr_Occurred() ? RAISED : DECLINED;
-    const char *data = PyBytes_Check(records) ? PyBytes_AS_STRING(records) : PyByteArray_AS_STRING(records);
-    Outcome outcome = summarize_records(batch, (const uint8_t *)data, *size = Py_SIZE(records), summary);
-    Py_DECREF(records);
-    return outcome;
+    const uint8_t *records;
+    if (codec == CODEC_GZIP || codec == CODEC_ZSTD) load_codecs();
+    *size =
+        decompress_records(codec, batch->data + BATCH_HEADER_BYTES, batch->size - BATCH_HEADER_BYTES, room, &records);
+    return *size < 0 ? DECLINED : summarize_records(batch, records, *size, summary);
 }
 
 static Outcome summarize_batch(const RecordBatch *batch, PyObject *budget, Summary *summary) {
@@ -91,20 +82,26 @@ static bool has_timestamps_in_range(PyObject *rules, const Summary *summary, int
             summary->largest_timestamp - now_ms <= int_in(rules, in_rules.newest_ms));
 }
 
-Outcome admit_batch(PyObject *rules, RecordBatch *batch, int64_t now_ms, PyObject *budget) {
-    if (is_copied_topic(rules)) return DECLINED;
-    if (!has_valid_header(rules, batch) || !has_right_checksum(batch)) return DECLINED;
-    Summary summary;
-    Outcome outcome = summarize_batch(batch, budget, &summary);
-    if (outcome != HANDLED) return outcome;
-    if (!summary.is_sequential || (!summary.has_keys && is_set(rules, in_rules.is_compacted))) return DECLINED;
-    if (!has_timestamps_in_range(rules, &summary, now_ms)) return DECLINED;
-    batch->max_timestamp = summary.largest_timestamp;
+static bool admit_records(PyObject *rules, RecordBatch *batch, const Summary *summary, int64_t now_ms) {
+    if (!summary->is_sequential || (!summary->has_keys && is_set(rules, in_rules.is_compacted))) return false;
+    if (!has_timestamps_in_range(rules, summary, now_ms)) return false;
+    batch->max_timestamp = summary->largest_timestamp;
     if (is_set(rules, in_rules.uses_append_time)) {
         batch->attributes |= BATCH_LOG_APPEND_TIME;
         batch->max_timestamp = now_ms;
     }
-    return HANDLED;
+    return true;
+}
+
+Outcome admit_batch(PyObject *rules, RecordBatch *batch, int64_t now_ms, PyObject *budget) {
+    if (is_copied_topic(rules) || !has_valid_header(rules, batch) || !has_right_checksum(batch)) return DECLINED;
+    Summary summary;
+    Outcome outcome = summarize_batch(batch, budget, &summary);
+    return outcome == HANDLED && !admit_records(rules, batch, &summary, now_ms) ? DECLINED : outcome;
+}
+
+bool admit_inspected_batch(PyObject *rules, RecordBatch *batch, const Summary *summary, int64_t now_ms) {
+    return !is_copied_topic(rules) && has_valid_header(rules, batch) && admit_records(rules, batch, summary, now_ms);
 }
 
 bool admit_coordinators_batch(PyObject *rules, const RecordBatch *batch) {

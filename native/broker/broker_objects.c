@@ -41,7 +41,6 @@ static const struct {
     {"flush_late", &broker.flush_late},
     {"keepable_descriptors", &broker.keepable_descriptors},
     {"look_again", &broker.look_again},
-    {"new_inflater", &broker.new_inflater},
     {"open_session", &broker.open_session},
     {"perf_counter_ns", &broker.perf_counter_ns},
 };

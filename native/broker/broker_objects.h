@@ -20,7 +20,7 @@ typedef struct {
         *largest_timestamp, *slice, *unacknowledged, *unfinished, *wanted, *written_batch;
     PyObject *cluster_name, *consumer, *fetched_bytes, *follower, *handling_time, *produce, *internal_topics, *nothing,
         *no_error, *no_uuid, *produced_bytes, *append_in_python, *decompress, *finish_produce, *flush_late,
-        *keepable_descriptors, *look_again, *new_inflater, *open_session, *perf_counter_ns;
+        *keepable_descriptors, *look_again, *open_session, *perf_counter_ns;
 } BrokerObjects;
 extern BrokerObjects broker;
 
@@ -41,8 +41,6 @@ extern BrokerObjects broker;
     X(buffer_updated, "buffer_updated")         \
     X(call_soon, "call_soon")                   \
     X(clock, "clock")                           \
-    X(decompress, "decompress")                 \
-    X(eof, "eof")                               \
     X(fetch_max_bytes, "fetch_max_bytes")       \
     X(fetch_sessions, "fetch_sessions")         \
     X(followers_ms, "followers_ms")             \
@@ -73,7 +71,6 @@ extern BrokerObjects broker;
     X(topics, "topics")                         \
     X(traffic, "traffic")                       \
     X(try_fetch, "try_fetch")                   \
-    X(unused_data, "unused_data")               \
     X(wake, "wake")                             \
     X(wall_ms, "wall_ms")
 

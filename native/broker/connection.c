@@ -4,6 +4,7 @@
 #include <unistd.h>
 
 #include "broker/request_metrics.h"
+#include "common/stream.h"
 
 enum { SHORT_WRITE_BYTES = 64 << 10 };
 
@@ -50,6 +51,9 @@ static int note_answered(PyObject *response) {
 int is_output_blocked(PyObject *connection) {
     PyObject *output = SLOT(connection, in_kafka_connection.output);
     if (Py_IS_TYPE(output, in_socket_output.type)) return PyObject_Size(SLOT(output, in_socket_output.queue)) > 0;
+    if (Py_IS_TYPE(output, in_transport_output.type))
+        return is_set(output, in_transport_output.is_paused) ||
+               PyObject_Size(SLOT(output, in_transport_output.queue)) > 0;
     PyObject *is_blocked = PyObject_GetAttr(output, names.is_blocked);
     bool is_true = is_blocked == Py_True;
     return drop_result(is_blocked) < 0 ? -1 : is_true;
@@ -60,12 +64,12 @@ static const char *content_of(PyObject *part) {
 }
 
 /* Parts as one `bytes` or `bytearray`. None if they are long, or if one is a `Slice`. */
-static PyObject *join_short(PyObject *parts) {
+static PyObject *join_short(PyObject *parts, Py_ssize_t size_max) {
     Py_ssize_t count = PySequence_Fast_GET_SIZE(parts), size = 0;
     PyObject **items = PySequence_Fast_ITEMS(parts);
     for (Py_ssize_t i = 0; i < count; i++)
         if (!(PyBytes_CheckExact(items[i]) || PyByteArray_CheckExact(items[i])) ||
-            (size += Py_SIZE(items[i])) > SHORT_WRITE_BYTES)
+            (size += Py_SIZE(items[i])) > size_max)
             Py_RETURN_NONE;
     if (count == 1) return Py_NewRef(items[0]);
     PyObject *joined = PyBytes_FromStringAndSize(NULL, size);
@@ -74,16 +78,32 @@ static PyObject *join_short(PyObject *parts) {
     return joined;
 }
 
-/* The start of `SocketOutput.send`. Returns the parts that are left, a new reference. */
-static PyObject *write_short_response(PyObject *output, PyObject *parts) {
-    if (PyObject_Size(SLOT(output, in_socket_output.queue))) return Py_NewRef(parts);
-    PyObject *data = join_short(parts);
+/* The stream of an open `TlsTransport` that has nothing left to send. Otherwise NULL. */
+static Stream *idle_tls_stream(PyObject *output) {
+    if (!Py_IS_TYPE(output, in_transport_output.type)) return NULL;
+    PyObject *transport = SLOT(output, in_transport_output.transport);
+    if (!Py_IS_TYPE(transport, in_tls_transport.type) || int_in(transport, in_tls_transport.queued)) return NULL;
+    PyObject *stream = SLOT(transport, in_tls_transport.stream);
+    return stream == Py_None || ((Stream *)stream)->is_closed ? NULL : (Stream *)stream;
+}
+
+/* The start of `Output.send`. Returns the parts that are left, a new reference. */
+static PyObject *write_short_response(PyObject *connection, PyObject *output, PyObject *parts) {
+    Stream *tls = idle_tls_stream(output);
+    if (!(tls || Py_IS_TYPE(output, in_socket_output.type)) || is_output_blocked(connection)) return Py_NewRef(parts);
+    PyObject *data = join_short(parts, tls ? TLS_RECORD_BYTES : SHORT_WRITE_BYTES);
     if (!data) return NULL;
+    if (data == Py_None) {
+        Py_DECREF(data);
+        return Py_NewRef(parts);
+    }
     /* The socket does not block, so the GIL is kept: another thread could have it for milliseconds. */
-    int socket = (int)int_in(output, in_socket_output.socket);
-    ssize_t written = data == Py_None ? 0 : write(socket, content_of(data), (size_t)Py_SIZE(data));
-    /* Python meets the same error again, and handles it. */
-    PyObject *rest = written <= 0               ? Py_NewRef(parts)
+    const void *bytes = content_of(data);
+    size_t size = (size_t)Py_SIZE(data);
+    ssize_t written = tls ? write_stream(tls, tls->socket, bytes, size)
+                          : write((int)int_in(output, in_socket_output.socket), bytes, size);
+    /* Python meets the same error again, and handles it. OpenSSL must get what it has refused in one piece. */
+    PyObject *rest = written <= 0               ? PyTuple_Pack(1, data)
                      : written == Py_SIZE(data) ? PyTuple_New(0)
                                                 : TUPLE(PySequence_GetSlice(data, written, Py_SIZE(data)));
     Py_DECREF(data);
@@ -94,7 +114,7 @@ static PyObject *write_short_response(PyObject *output, PyObject *parts) {
 static int send_parts(PyObject *connection, PyObject *parts) {
     PyObject *output = SLOT(connection, in_kafka_connection.output);
     set_flag(connection, in_kafka_connection.was_active, true);
-    PyObject *rest = Py_IS_TYPE(output, in_socket_output.type) ? write_short_response(output, parts) : Py_NewRef(parts);
+    PyObject *rest = write_short_response(connection, output, parts);
     if (!rest) return -1;
     int status = PySequence_Fast_GET_SIZE(rest) ? drop_result(PyObject_CallMethodOneArg(output, names.send, rest)) : 0;
     Py_DECREF(rest);

@@ -9,6 +9,7 @@
 #include "broker/request_metrics.h"
 #include "broker/timeouts.h"
 #include "broker/traffic.h"
+#include "threads/data_threads.h"
 
 enum { API_KEY = 1, TURN_PARTITIONS = 500, PARTITIONS_PER_MS = 32 };
 
@@ -101,16 +102,31 @@ static void release(PyObject *fetch) {
     if (!int_in(session, in_fetch_session.session_id)) discard_positions(session);
 }
 
+/* See `make_fetch_response`. -1 with an exception. */
+static int64_t find_kept_descriptors(PyObject *fetch) {
+    PyObject *connection = connection_of(fetch);
+    if (!PyObject_TypeCheck(connection, in_kafka_connection.type) ||
+        !wants_bytes(SLOT(connection, in_kafka_connection.threads),
+                     int_in(SLOT(fetch, in_fetch.reader), in_fetch_reader.size)))
+        return 0;
+    PyObject *limit = PyObject_CallNoArgs(broker.keepable_descriptors);
+    int64_t number = limit ? int_of(limit) : -1;
+    Py_XDECREF(limit);
+    return number;
+}
+
 static int send_results(PyObject *fetch) {
     Outcome outcome = charge_quotas(fetch);
     if (outcome != HANDLED) return outcome == RAISED ? -1 : call_python(fetch, "_send");
     PyObject *session = SLOT(fetch, in_fetch.session), *parts = NULL;
     if (is_paced(session) && call_python(fetch, "_plan_pause") < 0) return -1;
+    int64_t kept_descriptors = find_kept_descriptors(fetch);
+    if (kept_descriptors < 0) return -1;
     PyDict_Clear(SLOT(session, in_fetch_session.woken));
     PyObject *partitions = select_partitions(session, results_of(fetch));
     if (partitions && count_traffic(fetch) >= 0)
         parts = make_fetch_response(SLOT(fetch, in_fetch.head), partitions, (int)int_in(fetch, in_fetch.version), 0, 0,
-                                    (int32_t)int_in(session, in_fetch_session.session_id));
+                                    (int32_t)int_in(session, in_fetch_session.session_id), kept_descriptors);
     if (parts) release(fetch);
     int status = parts ? send_response(SLOT(fetch, in_fetch.answer), parts, 0) : -1;
     Py_XDECREF(partitions);

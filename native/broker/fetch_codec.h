@@ -40,8 +40,9 @@ static inline void write_topic_key(WireWriter *writer, PyObject *name, PyObject 
 /* The body of a request as `FetchData`; None if Python has to read it. */
 PyObject *parse_fetch_request(WireReader *reader, int version);
 
-/* The parts of a response. `partitions` is a list or a tuple of `FetchedPartition`. */
+/* The parts of a response. `partitions` is a list or a tuple of `FetchedPartition`. Slices of the files with
+ * descriptors below `kept_descriptors` are left to the thread that sends the response. */
 PyObject *make_fetch_response(PyObject *head, PyObject *partitions, int version, int64_t throttle_ms, int error_code,
-                              int32_t session_id);
+                              int32_t session_id, int64_t kept_descriptors);
 
 #endif

@@ -20,7 +20,7 @@ typedef struct {
     int version;
     WireWriter writer; /* what follows the parts */
     PyObject *parts;
-    int64_t parts_bytes, copied_bytes;
+    int64_t parts_bytes, copied_bytes, kept_descriptors;
 } Response;
 
 static void add_part(Response *response, PyObject *part, int64_t size) {
@@ -40,6 +40,7 @@ static void end_part(Response *response) {
 static bool copy_slice(Response *response, PyObject *slice, int64_t size) {
     PyObject *file = FIELD(slice, SLICE_FILE);
     if (file == Py_None || size > SMALL_SLICE_BYTES || response->copied_bytes > COPIED_BYTES_MAX) return false;
+    if (int_in(file, in_file.descriptor) < response->kept_descriptors && !is_in_tail(slice)) return false;
     uint8_t *at = write_space(&response->writer, (Py_ssize_t)size);
     if (!at) return false;
     response->copied_bytes += size;
@@ -122,9 +123,10 @@ static void write_topics(Response *response, PyObject **partitions, Py_ssize_t c
 }
 
 PyObject *make_fetch_response(PyObject *head, PyObject *partitions, int version, int64_t throttle_ms, int error_code,
-                              int32_t session_id) {
+                              int32_t session_id, int64_t kept_descriptors) {
     Response response = {version, {.is_flexible = version >= FETCH_FLEXIBLE_SINCE}, PyList_New(0)};
     if (!response.parts) return NULL;
+    response.kept_descriptors = kept_descriptors;
     WireWriter *writer = &response.writer;
     write_int32(writer, 0); /* size */
     write_span(writer, span_of_bytes(head));
@@ -155,7 +157,7 @@ static PyObject *build_fetch_response(PyObject *module, PyObject *args) {
         return NULL;
     if (!PyList_Check(partitions) && !PyTuple_Check(partitions))
         return PyErr_Format(PyExc_TypeError, "the partitions must be a list or a tuple");
-    return make_fetch_response(head, partitions, version, throttle_ms, error_code, session_id);
+    return make_fetch_response(head, partitions, version, throttle_ms, error_code, session_id, 0);
 }
 
 static PyMethodDef methods[] = {

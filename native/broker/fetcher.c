@@ -4,6 +4,7 @@
 #include "broker/fetch_codec.h"
 #include "broker/partition.h"
 #include "broker/prefetch.h"
+#include "threads/data_threads.h"
 
 enum { DIVERGING_EPOCH_TAG = 0, DIVERGING_EPOCH_BYTES = 12, ABORTED_BYTES = 17 };
 
@@ -141,14 +142,17 @@ static int note_lag(PyObject *lags, PyObject *key, int64_t lag) {
     return status;
 }
 
+static bool is_usual(PyObject *partition, PyObject *fetched) {
+    return !int_field(fetched, RECORDS_ERROR_CODE) && FIELD(fetched, RECORDS_DIVERGING_EPOCH) == Py_None &&
+           int_field(fetched, RECORDS_START_OFFSET) <= int_in(SLOT(partition, in_partition.log), in_log.start_offset);
+}
+
 /* `Fetcher._handle`, for records that simply continue the log. */
-static Outcome replicate(PyObject *fetcher, PyObject *key, PyObject *partition, PyObject *fetched) {
+static Outcome replicate(PyObject *fetcher, PyObject *key, PyObject *partition, PyObject *fetched, bool is_appended) {
     PyObject *log = SLOT(partition, in_partition.log);
-    if (int_field(fetched, RECORDS_ERROR_CODE) || FIELD(fetched, RECORDS_DIVERGING_EPOCH) != Py_None ||
-        int_field(fetched, RECORDS_START_OFFSET) > int_in(log, in_log.start_offset))
-        return DECLINED;
+    if (!is_appended && !is_usual(partition, fetched)) return DECLINED;
     int64_t old_end = int_in(log, in_log.end_offset), leaders_watermark = int_field(fetched, RECORDS_HIGH_WATERMARK);
-    Outcome outcome = append_fetched(log, FIELD(fetched, RECORDS_RECORDS));
+    Outcome outcome = is_appended ? HANDLED : append_fetched(log, FIELD(fetched, RECORDS_RECORDS));
     if (outcome != HANDLED) return outcome;
     int64_t end = int_in(log, in_log.end_offset);
     PyObject *high_watermark =
@@ -156,9 +160,10 @@ static Outcome replicate(PyObject *fetcher, PyObject *key, PyObject *partition, 
     if (int_of(high_watermark) > int_in(log, in_log.high_watermark) &&
         raise_high_watermark(partition, high_watermark) < 0)
         return RAISED;
-    bool has_failed = note_lag(SLOT(fetcher, in_fetcher.lags), key, leaders_watermark - end) < 0 ||
-                      (end != old_end && PyDict_SetItem(SLOT(fetcher, in_fetcher.changed), key, Py_None) < 0) ||
-                      discard_key(SLOT(fetcher, in_fetcher.partition_backoffs), key) < 0;
+    bool has_failed =
+        note_lag(SLOT(fetcher, in_fetcher.lags), key, leaders_watermark - end) < 0 ||
+        ((is_appended || end != old_end) && PyDict_SetItem(SLOT(fetcher, in_fetcher.changed), key, Py_None) < 0) ||
+        discard_key(SLOT(fetcher, in_fetcher.partition_backoffs), key) < 0;
     return has_failed ? RAISED : HANDLED;
 }
 
@@ -181,6 +186,7 @@ static int64_t first_producer(PyObject *fetched) {
 /* A partition of a response. `key` and `partition` are owned, and NULL if the fetcher does not follow it. */
 typedef struct {
     PyObject *fetched, *key, *partition;
+    bool is_appended; /* by a thread */
 } Result;
 
 /* Looks up the partitions of some results. Those without records need only their high watermarks. */
@@ -200,15 +206,49 @@ static int prepare_results(PyObject *fetcher, Result *results, int count) {
     return PyErr_Occurred() ? -1 : 0;
 }
 
-/* Returns how many results it has handled; -1 with an exception. It ends after one that Python has handled. */
+static const Py_buffer *records_of(const Result *result) {
+    PyObject *records = FIELD(result->fetched, RECORDS_RECORDS);
+    return PyMemoryView_Check(records) && PyMemoryView_GET_BUFFER(records)->len ? PyMemoryView_GET_BUFFER(records)
+                                                                                : NULL;
+}
+
+/* Lets threads append the records of the first results, up to one that needs more. Returns how many results have to be
+ * handled for that; -1 with an exception. */
+static int append_in_threads(PyObject *threads, Result *results, int count) {
+    int64_t bytes = 0;
+    for (int i = 0; i < count; i++) bytes += records_of(&results[i]) ? records_of(&results[i])->len : 0;
+    if (!wants_bytes(threads, bytes)) return 0;
+    AppendGroup group;
+    group.count = 0;
+    int indexes[PREFETCHED_MAX];
+    Outcome outcome = HANDLED;
+    for (int i = 0; outcome == HANDLED && i < count; i++) {
+        const Py_buffer *records = records_of(&results[i]);
+        if (!results[i].partition || !is_usual(results[i].partition, results[i].fetched)) break;
+        indexes[group.count] = i;
+        if (records) outcome = plan_followers_append(&group, results[i].partition, records->buf, records->len);
+    }
+    int status = outcome == RAISED ? -1 : append_group(&group, threads);
+    for (int i = 0; i < group.count; i++) results[indexes[i]].is_appended = group.appends[i].is_written;
+    release_group(&group);
+    return status < 0 ? -1 : group.count ? indexes[group.count - 1] + 1 : 0;
+}
+
+/* Returns how many results it has handled; -1 with an exception. It ends soon after one that Python has handled. */
 static int handle_results(PyObject *fetcher, Result *results, int count) {
+    int begun = append_in_threads(SLOT(fetcher, in_fetcher.threads), results, count);
+    if (begun < 0) return -1;
+    bool may_have_changed = false;
     for (int i = 0; i < count; i++) {
-        PyObject *partition = results[i].partition, *fetched = results[i].fetched;
-        Outcome outcome = partition ? replicate(fetcher, results[i].key, partition, fetched) : HANDLED;
+        PyObject *key = results[i].key, *partition = results[i].partition, *fetched = results[i].fetched;
+        if (may_have_changed && i >= begun) return i;
+        if (may_have_changed && PyDict_GetItem(SLOT(fetcher, in_fetcher.partitions), key) != partition) continue;
+        Outcome outcome = partition ? replicate(fetcher, key, partition, fetched, results[i].is_appended) : HANDLED;
         if (outcome == RAISED) return -1;
-        /* Python may pause the partition, and a response may name it twice. */
-        if (outcome == DECLINED)
-            return drop_result(PyObject_CallMethod(fetcher, "_handle", "OO", partition, fetched)) < 0 ? -1 : i + 1;
+        if (outcome == HANDLED) continue;
+        /* Python may pause the partition, or give up all of a disk. A response may name a partition twice. */
+        if (drop_result(PyObject_CallMethod(fetcher, "_handle", "OO", partition, fetched)) < 0) return -1;
+        may_have_changed = true;
     }
     return count;
 }

@@ -4,6 +4,7 @@
  * incomplete or has to wait.
  */
 #include "broker/connection.h"
+#include "threads/data_threads.h"
 
 /* Whether a request need not wait for earlier ones. -1 with an exception. */
 static int is_next_in_order(PyObject *connection, bool is_produce) {
@@ -101,7 +102,8 @@ static PyObject *get_buffer(PyObject *connection, PyObject *size_hint) {
 }
 
 static PyObject *buffer_updated(PyObject *connection, PyObject *count) {
-    if (SLOT(connection, in_kafka_connection.own) != Py_None)
+    if (SLOT(connection, in_kafka_connection.own) != Py_None ||
+        wants_bytes(SLOT(connection, in_kafka_connection.threads), int_of(count)))
         return call_in_python(connection, names.buffer_updated, count);
     PyObject *data = shared_buffer(connection);
     int status = data ? handle_received(connection, data, count) : -1;

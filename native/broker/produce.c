@@ -12,10 +12,7 @@
 #include "broker/producer_state.h"
 #include "broker/quotas.h"
 #include "broker/request_metrics.h"
-
-enum {
-    REQUEST_BYTES_MAX = 4 << 20, /* Python handles a larger request in several turns of the event loop. */
-};
+#include "threads/inspection.h"
 
 /* What the requests of one call share. */
 typedef struct {
@@ -26,6 +23,7 @@ typedef struct {
     Span topic_key; /* the last topic that the client may write to, as its request has named it */
     TopicReplicas topic;
     WireWriter responses;
+    const Inspections *inspections; /* NULL unless a thread has received the requests */
     /* Of the current request: */
     PyObject *waits;   /* batches that must be replicated or synced before the response; NULL if there are none */
     PyObject *refusal; /* the partition that has refused a batch, and its exception */
@@ -60,6 +58,7 @@ static Outcome enter_topic(Run *run, Span key, bool is_id) {
     else
         outcome = authorize(run->context, run->connection, WRITE_TOPIC, run->topic.name);
     if (outcome != HANDLED) release_topic(&run->topic);
+    if (outcome == HANDLED) set_flag(run->connection, in_kafka_connection.is_producer, true);
     run->topic_key = key;
     return outcome;
 }
@@ -169,6 +168,11 @@ static Outcome append_in_python(Run *run, PyObject *partition, const ProduceRequ
     return outcome;
 }
 
+static int add_wait(Run *run, int index, PyObject *partition, int64_t end_offset, int64_t leader_epoch) {
+    if (!run->waits && !(run->waits = PyList_New(0))) return -1;
+    return append_taken(run->waits, TUPLE(INT(index), Py_NewRef(partition), INT(end_offset), INT(leader_epoch)));
+}
+
 /* Notes that the response has to wait, unless the log is as safe as `acks` demands. Returns -1 with an exception. */
 static int wait_for_safety(Run *run, PyObject *partition, int acks, int index) {
     PyObject *log = SLOT(partition, in_partition.log);
@@ -180,10 +184,10 @@ static int wait_for_safety(Run *run, PyObject *partition, int acks, int index) {
         safe_end = int_of(acknowledged_end);
         Py_DECREF(acknowledged_end);
     }
-    if (safe_end >= int_in(log, in_log.end_offset)) return 0;
-    if (!run->waits && !(run->waits = PyList_New(0))) return -1;
-    return append_taken(run->waits, TUPLE(INT(index), Py_NewRef(partition), Py_NewRef(SLOT(log, in_log.end_offset)),
-                                          Py_NewRef(SLOT(partition, in_partition.leader_epoch))));
+    int64_t end_offset = int_in(log, in_log.end_offset);
+    return safe_end >= end_offset
+               ? 0
+               : add_wait(run, index, partition, end_offset, int_in(partition, in_partition.leader_epoch));
 }
 
 static Outcome append_to_partition(Run *run, PyObject *partition, ProduceRequest *request, int index) {
@@ -201,6 +205,7 @@ static Outcome append_to_partition(Run *run, PyObject *partition, ProduceRequest
     if (outcome == HANDLED && note_appended(partition) < 0) return RAISED;
     if (outcome == DECLINED) outcome = append_in_python(run, partition, request, entry);
     if (outcome != HANDLED) return outcome;
+    entry->is_appended = true;
     entry->log_start_offset = int_in(log, in_log.start_offset);
     return wait_for_safety(run, partition, request->acks, index) < 0 ? RAISED : HANDLED;
 }
@@ -217,9 +222,56 @@ static int prefetch(Run *run, const ProduceRequest *request, int first) {
     return PyErr_Occurred() ? -1 : 0;
 }
 
-/* Appends batches up to the first that Python has to handle. Returns their number; -1 with an exception. */
+static Outcome plan_append(Run *run, const ProduceRequest *request, int index, AppendGroup *group) {
+    const ProducePartition *entry = &request->partitions[index];
+    RecordBatch batch;
+    PyObject *partition;
+    if (!read_batch(entry->records.data, entry->records.size, &batch) || batch.size != entry->records.size)
+        return DECLINED;
+    const Summary *summary = find_summary(run->inspections, &batch);
+    Outcome outcome = summary ? find_replica(run, request, index, &partition) : DECLINED;
+    if (outcome == HANDLED) outcome = check_partition(partition, request, &batch);
+    return outcome == HANDLED ? plan_leaders_append(group, partition, batch, summary, run->now_ms) : outcome;
+}
+
+/* The end of `append_to_partition`, for a batch of a group. Returns -1 with an exception. */
+static int announce_append(Run *run, ProduceRequest *request, int index, const PlannedAppend *append) {
+    ProducePartition *entry = &request->partitions[index];
+    PyObject *partition = append->partition;
+    const RecordBatch *batch = &append->batch;
+    entry->is_appended = true;
+    entry->appended = appended_of(batch);
+    entry->log_start_offset = int_in(SLOT(partition, in_partition.log), in_log.start_offset);
+    /* Announcing an earlier batch may have let other requests run. Then the wait finds out what they have changed. */
+    if (!is_leader(partition) || int_in(partition, in_partition.leader_epoch) != batch->leader_epoch)
+        return request->acks == ALL_REPLICAS
+                   ? add_wait(run, index, partition, last_offset_of(batch) + 1, batch->leader_epoch)
+                   : 0;
+    return note_appended(partition) < 0 ? -1 : wait_for_safety(run, partition, request->acks, index);
+}
+
+/* Lets threads write the batches from `first` on, up to one that needs more. Returns its index; -1 with an exception.
+ */
+static int append_in_threads(Run *run, ProduceRequest *request, int first) {
+    AppendGroup group;
+    group.count = 0;
+    Outcome outcome = HANDLED;
+    for (int i = first; outcome == HANDLED && i < request->partition_count; i++)
+        outcome =
+            i % PREFETCHED_MAX == 0 && prefetch(run, request, i) < 0 ? RAISED : plan_append(run, request, i, &group);
+    int status = outcome == RAISED ? -1 : append_group(&group, SLOT(run->connection, in_kafka_connection.threads));
+    for (int i = 0; !status && i < group.count; i++)
+        if (group.appends[i].is_written) status = announce_append(run, request, first + i, &group.appends[i]);
+    release_group(&group);
+    return status < 0 ? -1 : first + group.count;
+}
+
+/* Appends batches up to the first that Python has to handle. Returns their number; -1 with an exception. If the write
+ * of that batch has failed in a thread, later ones may be appended, too. */
 static int append_batches(Run *run, ProduceRequest *request) {
-    for (int i = 0; i < request->partition_count; i++) {
+    for (int i = 0, group_end = 0; i < request->partition_count; i++) {
+        if (run->inspections && i >= group_end && (group_end = append_in_threads(run, request, i)) < 0) return -1;
+        if (request->partitions[i].is_appended) continue;
         if (i % PREFETCHED_MAX == 0 && prefetch(run, request, i) < 0) return -1;
         PyObject *partition;
         Outcome outcome = find_replica(run, request, i, &partition);
@@ -235,13 +287,21 @@ static int append_batches(Run *run, ProduceRequest *request) {
 
 static PyObject *waits_of(Run *run) { return run->waits ? Py_NewRef(run->waits) : PyList_New(0); }
 
-static PyObject *make_unfinished(Run *run, const ProduceRequest *request, int appended_count) {
-    PyObject *appended = PyList_New(0);
-    for (int i = 0; appended && i < appended_count; i++) {
+static bool has_appended(const ProduceRequest *request) {
+    for (int i = 0; i < request->partition_count; i++)
+        if (request->partitions[i].is_appended) return true;
+    return false;
+}
+
+static PyObject *make_unfinished(Run *run, const ProduceRequest *request) {
+    PyObject *appended = PyDict_New();
+    for (int i = 0; appended && i < request->partition_count; i++) {
         const ProducePartition *entry = &request->partitions[i];
-        PyObject *result =
-            TUPLE(INT(entry->appended.base_offset), INT(entry->appended.append_time_ms), INT(entry->log_start_offset));
-        if (append_taken(appended, result) < 0) Py_CLEAR(appended);
+        if (!entry->is_appended) continue;
+        PyObject *item = TUPLE(INT(i), TUPLE(INT(entry->appended.base_offset), INT(entry->appended.append_time_ms),
+                                             INT(entry->log_start_offset)));
+        if (!item || PyDict_SetItem(appended, FIELD(item, 0), FIELD(item, 1)) < 0) Py_CLEAR(appended);
+        Py_XDECREF(item);
     }
     return NAMED_TUPLE(broker.unfinished, INT(request->body_position), appended, waits_of(run),
                        Py_NewRef(run->refusal ? run->refusal : Py_None));
@@ -270,8 +330,8 @@ static Outcome handle_request(Run *run, ProduceRequest *request, Py_ssize_t size
     int count = append_batches(run, request);
     if (count < 0) return RAISED;
     if (count < request->partition_count) {
-        if (!count && !run->refusal) return DECLINED;
-        return (*rest = make_unfinished(run, request, count)) ? HANDLED : RAISED;
+        if (!has_appended(request) && !run->refusal) return DECLINED;
+        return (*rest = make_unfinished(run, request)) ? HANDLED : RAISED;
     }
     int64_t throttle_ms = charge_quota(run->context, run->connection, broker.produced_bytes, (double)size);
     if (throttle_ms < 0) return RAISED;
@@ -313,7 +373,7 @@ static int finish_request(Run *run, PyObject *rest, int version, Py_ssize_t star
 
 /* Returns the position of the first request that was not handled; -1 with an exception. */
 static Py_ssize_t handle_frames(Run *run, const Py_ssize_t first, Py_ssize_t end) {
-    int64_t size_max = Py_MIN(int_in(run->connection, in_kafka_connection.request_bytes_max), REQUEST_BYTES_MAX);
+    int64_t size_max = Py_MIN(int_in(run->connection, in_kafka_connection.request_bytes_max), PRODUCE_BYTES_MAX);
     ProduceRequest request;
     PyObject *rest = NULL;
     Py_ssize_t position = first, last_start = 0;
@@ -347,6 +407,7 @@ static PyObject *produce(PyObject *module, PyObject *const *args, Py_ssize_t cou
     Py_buffer data;
     if (get_received(args + 2, PyBUF_WRITABLE, &data, &position, &end) < 0) return NULL;
     Run run = {.context = args[0], .connection = args[1], .data = args[2], .data_start = data.buf};
+    run.inspections = inspections_of(run.connection);
     position = begin_run(&run) < 0 ? -1 : handle_frames(&run, position, end);
     end_run(&run);
     PyBuffer_Release(&data);
@@ -355,11 +416,11 @@ static PyObject *produce(PyObject *module, PyObject *const *args, Py_ssize_t cou
 
 static PyObject *append_frame(Run *run, Py_ssize_t size) {
     ProduceRequest request;
-    if (size > REQUEST_BYTES_MAX || !read_produce_request((Span){run->data_start, size}, &request) ||
+    if (size > PRODUCE_BYTES_MAX || !read_produce_request((Span){run->data_start, size}, &request) ||
         !has_valid_acks(&request))
         Py_RETURN_NONE;
     int count = append_batches(run, &request);
-    return count < 0 ? NULL : make_unfinished(run, &request, count);
+    return count < 0 ? NULL : make_unfinished(run, &request);
 }
 
 static PyObject *append_admitted(PyObject *module, PyObject *const *args, Py_ssize_t count) {

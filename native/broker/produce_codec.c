@@ -30,6 +30,7 @@ bool read_produce_request(Span frame, ProduceRequest *request) {
         for (; count > 0; count--) {
             ProducePartition *partition = &request->partitions[request->partition_count++];
             partition->topic = topic;
+            partition->is_appended = false;
             partition->index = read_int32(&reader);
             partition->records = read_records(&reader);
             skip_tags(&reader);

@@ -9,6 +9,7 @@ enum {
     PRODUCE_ZSTD_SINCE = 7,
     PRODUCE_TOPIC_IDS_SINCE = 13,
     PRODUCE_PARTITIONS_MAX = 1024, /* Python handles a larger request in several turns of the event loop. */
+    PRODUCE_BYTES_MAX = 4 << 20,
 };
 
 /* One partition of a request. */
@@ -17,6 +18,7 @@ typedef struct {
     int32_t index;
     Span records;
     /* The result: */
+    bool is_appended;
     Appended appended;
     int64_t log_start_offset;
     Py_ssize_t result_position; /* in the response */

@@ -1,6 +1,7 @@
 #include "broker/quotas.h"
 
 #include "broker/request_metrics.h"
+#include "threads/inspection.h"
 
 enum { QUOTA_LIMIT, QUOTA_RATE };  /* a value of `Throttling._rates` */
 enum { WINDOW_START, WINDOW_SUM }; /* an item of `Rate._sums` */
@@ -129,7 +130,8 @@ int charge_handling_time(PyObject *context, PyObject *connection, PyObject *begu
     int has_quotas = is_true_at(context, names.throttling, names.is_active);
     if (has_quotas <= 0) return has_quotas;
     int64_t duration_ns = elapsed_ns(begun_ns);
-    double percent_s = (double)duration_ns / 1e7;
+    Inspections *inspections = inspections_of(connection);
+    double percent_s = (double)(duration_ns + (inspections ? atomic_exchange(&inspections->uncharged_ns, 0) : 0)) / 1e7;
     int64_t throttle_ms = duration_ns < 0 ? -1 : charge_quota(context, connection, broker.handling_time, percent_s);
     if (throttle_ms <= 0) return (int)throttle_ms;
     return drop_result(PyObject_CallMethod(connection, "mute_for", "L", (long long)throttle_ms));

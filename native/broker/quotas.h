@@ -14,8 +14,8 @@ int limit_fetch(PyObject *context, PyObject *connection, int64_t *bytes_max);
 /* `Throttling.admit_fetch`, for a client that stays below its quota or has none. */
 Outcome admit_fetch(PyObject *context, PyObject *connection, double size);
 
-/* Charges the time since a reading of the timer (KIP-124), and mutes a client that is over its quota. Returns -1 with
- * an exception. */
+/* Charges the time since a reading of the timer, and that which threads have spent on the client's batches (KIP-124).
+ * Mutes a client that is over its quota. Returns -1 with an exception. */
 int charge_handling_time(PyObject *context, PyObject *connection, PyObject *begun_ns);
 
 #endif

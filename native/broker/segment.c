@@ -124,11 +124,17 @@ int keep_in_tail(PyObject *segment, const uint8_t *data, Py_ssize_t size) {
     return 0;
 }
 
+bool is_in_tail(PyObject *slice) {
+    const Tail *tail = tail_of(FIELD(slice, SLICE_FILE));
+    int64_t position = int_field(slice, SLICE_POSITION);
+    return tail && position >= tail->start && position + int_field(slice, SLICE_SIZE) <= tail->end;
+}
+
 bool read_slice(PyObject *slice, uint8_t *out) {
     PyObject *file = FIELD(slice, SLICE_FILE);
     int64_t position = int_field(slice, SLICE_POSITION), size = int_field(slice, SLICE_SIZE);
     const Tail *tail = tail_of(file);
-    if (!tail || position < tail->start || position + size > tail->end)
+    if (!is_in_tail(slice))
         return read_cached((int)int_in(file, in_file.descriptor), out, (size_t)size, position) == size;
     int64_t at = position % TAIL_BYTES, before_wrap = Py_MIN(size, TAIL_BYTES - at);
     memcpy(out, tail->ring + at, (size_t)before_wrap);

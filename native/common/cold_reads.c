@@ -27,16 +27,20 @@ ssize_t read_cached(int descriptor, void *out, size_t size, int64_t position) {
     return count >= 0 || errno == EAGAIN ? count : pread(descriptor, out, size, position);
 }
 
+bool is_range_cached(int descriptor, int64_t size, int64_t position, int step) {
+    for (int64_t last = position + size - 1;; position = Py_MIN(position + step, last)) {
+        uint8_t byte;
+        if (read_without_waiting(descriptor, &byte, 1, position) < 0) return errno != EAGAIN;
+        if (position >= last) return true;
+    }
+}
+
 static PyObject *is_cached(PyObject *module, PyObject *args) {
     (void)module;
     int descriptor, step;
     long long size, position;
     if (!PyArg_ParseTuple(args, "iLLi", &descriptor, &size, &position, &step)) return NULL;
-    for (long long last = position + size - 1;; position = Py_MIN(position + step, last)) {
-        uint8_t byte;
-        if (read_without_waiting(descriptor, &byte, 1, position) < 0) return PyBool_FromLong(errno != EAGAIN);
-        if (position >= last) Py_RETURN_TRUE;
-    }
+    return PyBool_FromLong(is_range_cached(descriptor, size, position, step));
 }
 
 static PyObject *is_path_cached(PyObject *module, PyObject *path) {

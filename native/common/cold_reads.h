@@ -7,4 +7,7 @@
 /* `pread` of what is in the page cache. The result is short or -1 if the rest is only on the disk. */
 ssize_t read_cached(int descriptor, void *out, size_t size, int64_t position);
 
+/* `cold_reads.is_cached`: it tries one byte in every `step`. */
+bool is_range_cached(int descriptor, int64_t size, int64_t position, int step);
+
 #endif

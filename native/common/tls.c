@@ -1,108 +1,64 @@
-/* Reads many small TLS records at once; see `TlsTransport._fill` in `corral/system/tls/transport.py`.
+/* Finds OpenSSL's connection behind an `ssl.SSLSocket`; see `corral/system/tls/engine.py`.
  *
- * Python's `ssl` cannot switch on OpenSSL's read-ahead, so each record costs two system calls. The functions here are
- * those of the library that `_ssl` has loaded. Nothing is linked, and without them Python reads the records.
+ * Python does not hand it out. But OpenSSL tells an application of each connection that it creates or frees:
+ * CRYPTO_get_ex_new_index(3). So contexts, handshakes and certificates stay with Python, and only records come here.
  */
-#include "native.h"
+#include "common/tls.h"
 
-#include <dlfcn.h>
+#include "common/libraries.h"
+#include "common/stream.h"
 
-enum { SSL_ERROR_WANT_READ = 2, SSL_ERROR_WANT_WRITE = 3 };
-enum { ALL_READ, PERHAPS_MORE, CLIENT_LEFT, BETWEEN_RECORDS }; /* as in Python */
+enum { CRYPTO_EX_INDEX_SSL = 0 };
 
-/* The start of CPython's `PySSLSocket`, up to 3.14. */
-typedef struct {
-    PyObject base;
-    PyObject *socket;
-    void *ssl;
-    PyObject *context;
-} Engine;
+typedef void Notification(void *ssl, void *data, void *all_data, int index, long number, void *pointer);
 
-static struct {
-    PyObject *engine_type; /* NULL unless all functions were found */
-    void (*set_read_ahead)(void *ssl, int is_on);
-    int (*has_pending)(const void *ssl);
-    int (*read)(void *ssl, void *buffer, size_t size, size_t *count);
-    int (*get_error)(const void *ssl, int result);
-    void (*clear_errors)(void);
-} openssl;
+OpenSsl openssl;
+static _Thread_local void *newest; /* the last connection that this thread has created, until it frees it */
 
-#define FIND(library, field, name) (*(void **)&openssl.field = dlsym(library, name))
-
-static void find_functions(void) {
-    PyObject *module = PyImport_ImportModule("_ssl");
-    /* A built-in module has no file, and its copy of OpenSSL may be hidden. */
-    PyObject *file = module ? PyModule_GetFilenameObject(module) : NULL;
-    PyObject *path = file ? PyUnicode_EncodeFSDefault(file) : NULL;
-    void *library = path ? dlopen(PyBytes_AS_STRING(path), RTLD_LAZY | RTLD_NOLOAD) : NULL;
-    if (library && FIND(library, set_read_ahead, "SSL_set_read_ahead") &&
-        FIND(library, has_pending, "SSL_has_pending") && FIND(library, read, "SSL_read_ex") &&
-        FIND(library, get_error, "SSL_get_error") && FIND(library, clear_errors, "ERR_clear_error"))
-        openssl.engine_type = PyObject_GetAttrString(module, "_SSLSocket");
-    Py_XDECREF(module);
-    Py_XDECREF(file);
-    Py_XDECREF(path);
-    PyErr_Clear();
+static void note_created(void *ssl, void *data, void *all_data, int index, long number, void *pointer) {
+    (void)data, (void)all_data, (void)index, (void)number, (void)pointer;
+    newest = ssl;
 }
 
-/* NULL with an exception. */
-static void *ssl_of(PyObject *engine) {
-    if ((PyObject *)Py_TYPE(engine) == openssl.engine_type) return ((Engine *)engine)->ssl;
-    return PyErr_Format(PyExc_TypeError, "%R does not read ahead", engine);
+static void note_freed(void *ssl, void *data, void *all_data, int index, long number, void *pointer) {
+    (void)data, (void)all_data, (void)index, (void)number, (void)pointer;
+    if (newest == ssl) newest = NULL;
 }
 
-static PyObject *read_ahead(PyObject *module, PyObject *engine) {
+/* If Python uses another copy of OpenSSL, no notification comes. */
+static void watch_connections(void) {
+    int (*new_index)(int kind, long number, void *pointer, Notification *created, void *copied, Notification *freed);
+    void *library = library_of_module("_ssl");
+    if (library && FIND(openssl.read, "SSL_read_ex") && FIND(openssl.write, "SSL_write_ex") &&
+        FIND(openssl.has_pending, "SSL_has_pending") && FIND(openssl.get_error, "SSL_get_error") &&
+        FIND(openssl.get_socket, "SSL_get_fd") && FIND(openssl.set_read_ahead, "SSL_set_read_ahead") &&
+        FIND(openssl.add_reference, "SSL_up_ref") && FIND(openssl.drop_reference, "SSL_free") &&
+        FIND(openssl.clear_errors, "ERR_clear_error") && FIND(openssl.last_error, "ERR_peek_last_error") &&
+        FIND(openssl.reason_of, "ERR_reason_error_string") && FIND(new_index, "CRYPTO_get_ex_new_index"))
+        new_index(CRYPTO_EX_INDEX_SSL, 0, NULL, note_created, NULL, note_freed);
+}
+
+static PyObject *wrap_socket(PyObject *module, PyObject *wrap) {
     (void)module;
-    static bool has_searched;
-    if (!has_searched && PY_VERSION_HEX < 0x030F0000) find_functions();
-    has_searched = true;
-    if ((PyObject *)Py_TYPE(engine) != openssl.engine_type) Py_RETURN_FALSE;
-    PyObject *context = PyObject_GetAttrString(engine, "context");
-    if (!context) return NULL;
-    bool has_known_layout = ((Engine *)engine)->context == context;
-    Py_DECREF(context);
-    if (has_known_layout) openssl.set_read_ahead(ssl_of(engine), 1);
-    return PyBool_FromLong(has_known_layout);
-}
-
-static PyObject *has_pending(PyObject *module, PyObject *engine) {
-    (void)module;
-    void *ssl = ssl_of(engine);
-    return ssl ? PyBool_FromLong(openssl.has_pending(ssl)) : NULL;
-}
-
-/* Adds to `*count`, and returns what comes then. */
-static int read_into(void *ssl, char *buffer, size_t size, size_t *count) {
-    for (size_t taken; openssl.has_pending(ssl); *count += taken) {
-        if (*count == size) return PERHAPS_MORE;
-        if (openssl.read(ssl, buffer + *count, size - *count, &taken)) continue;
-        int error = openssl.get_error(ssl, 0);
-        openssl.clear_errors();
-        /* A damaged record ends the stream, too. Those before it are authentic. */
-        return error == SSL_ERROR_WANT_READ || error == SSL_ERROR_WANT_WRITE ? ALL_READ : CLIENT_LEFT;
+    static bool is_watching;
+    if (!is_watching) {
+        is_watching = true;
+        watch_connections();
     }
-    return BETWEEN_RECORDS;
-}
-
-static PyObject *read_pending(PyObject *module, PyObject *args) {
-    (void)module;
-    PyObject *engine;
-    Py_buffer buffer;
-    Py_ssize_t start;
-    if (!PyArg_ParseTuple(args, "Ow*n", &engine, &buffer, &start)) return NULL;
-    void *ssl = start >= 0 && start <= buffer.len ? ssl_of(engine) : PyErr_Format(PyExc_ValueError, "wrong count");
-    size_t count = (size_t)start;
-    if (ssl) openssl.clear_errors(); /* `SSL_get_error` would report an earlier one. */
-    int then = ssl ? read_into(ssl, buffer.buf, (size_t)buffer.len, &count) : 0;
-    PyBuffer_Release(&buffer);
-    return ssl ? Py_BuildValue("ni", (Py_ssize_t)count, then) : NULL;
+    newest = NULL;
+    PyObject *secured = PyObject_CallNoArgs(wrap);
+    int socket = secured ? PyObject_AsFileDescriptor(secured) : -1;
+    if (socket < 0) {
+        Py_XDECREF(secured);
+        return NULL;
+    }
+    bool is_found = newest && openssl.get_socket(newest) == socket;
+    return Py_BuildValue("NN", secured, is_found ? new_tls_stream(secured, socket, newest) : Py_NewRef(Py_None));
 }
 
 static PyMethodDef methods[] = {
-    {"tls_read_ahead", read_ahead, METH_O, "tls_read_ahead(engine): switch it on. False if that is not possible."},
-    {"tls_has_pending", has_pending, METH_O, "tls_has_pending(engine): whether OpenSSL holds bytes of the socket."},
-    {"tls_read_pending", read_pending, METH_VARARGS,
-     "tls_read_pending(engine, buffer, count): go on while it does. Returns the new count, and what comes then."},
+    {"tls_wrap_socket", wrap_socket, METH_O,
+     "tls_wrap_socket(wrap): the SSLSocket that wrap() creates, and its Stream; None if OpenSSL is out of reach."},
     {NULL},
 };
 

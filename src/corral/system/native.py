@@ -18,6 +18,9 @@ if TYPE_CHECKING:
 
     from corral.system import _native
 
+    Stream: TypeAlias = _native._Stream
+    Threads: TypeAlias = _native._Threads
+
 _T = TypeVar("_T")
 _Class = TypeVar("_Class", bound=type)
 

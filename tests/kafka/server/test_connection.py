@@ -22,6 +22,7 @@ from corral.kafka.server.network.connection import Connection, PendingResponse, 
 from corral.kafka.server.network.connections import Connections
 from corral.kafka.server.network.receive_buffers import SHARED_BYTES, ReceiveBuffers
 from corral.system.clock import Clock
+from corral.system.data_threads import DataThreads
 from corral.system.disk.filesystem import REAL
 from corral.system.repeated_warnings import RateLimitedLog
 
@@ -44,6 +45,7 @@ class Service:
     def __init__(self, settings: NetworkSettings | None = None) -> None:
         settings = settings or NetworkSettings()
         self.buffers = ReceiveBuffers()
+        self.threads = DataThreads()
         self.request_bytes_max = settings.socket_request_max_bytes
         self.connections = Connections(settings, RateLimitedLog(Clock()))
         self.handler: Callable[[PendingResponse, bytes], None] = lambda answer, request: answer.send((request,))

@@ -289,13 +289,15 @@ class Link:
 
         def back(answer: bytes | None) -> None:
             if cluster.brokers.get(sender) is source and not self._is_closed:
-                done(read(answer, 4, version) if answer and cluster.is_connected(*self._ends) else None)
+                done(read(memoryview(answer), 4, version) if answer and cluster.is_connected(*self._ends) else None)
 
         cluster.loop.call_later(cluster.delay_s(), arrive)
 
 
 class Links:
     """See :class:`corral.kafka.client.links.Links`."""
+
+    threads = None
 
     def __init__(self, cluster: ReplicaCluster, sender: int) -> None:
         self._cluster = cluster

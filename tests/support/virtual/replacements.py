@@ -135,6 +135,7 @@ def replace_machine(world: World, patch: pytest.MonkeyPatch) -> None:
     replace(random.Random, "seed", seed_from_world)
     replace(Machine, "__init__", equip_from_world)
     replace(Machine, "worker", lambda _, name, loop: SimulatedWorker(lambda: DELAY_S, loop))
+    replace(Machine, "cores", SimulatedMachine.cores)
     replace(Machine, "run_all", SimulatedMachine.run_all)
     replace(Machine, "bind", lambda _, address, backlog: asyncio.get_running_loop().bind(*address[:2]))
     replace(Heartbeat, "start", lambda _: None)

@@ -20,7 +20,7 @@ import pytest
 import uvloop
 
 from corral.system.net.dialing import connect
-from corral.system.tls import transport as tls_transport
+from corral.system.tls import engine as tls_engine
 from corral.system.tls.handshakes import Handshakes
 from corral.system.tls.transport import TlsTransport, shake_hands
 from tests.support.certificates import client_context, write_pem
@@ -218,7 +218,7 @@ def test_a_frame_is_complete_with_its_last_byte_however_it_is_divided(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_extension: bool
 ) -> None:
     if not has_extension:
-        monkeypatch.setattr(tls_transport, "_native", None)
+        monkeypatch.setattr(tls_engine, "_native", None)
 
     async def test(client: socket.socket, accepted: socket.socket) -> None:
         context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
@@ -234,6 +234,7 @@ def test_a_frame_is_complete_with_its_last_byte_however_it_is_divided(
                 incoming.write(await asyncio.to_thread(client.recv, 1 << 16))
         client.sendall(outgoing.read())
         served, secured, rng = Framed(), await greeting, random.Random(1)
+        assert (secured.stream is not None) == (tls_engine._native is not None)
         TlsTransport(secured, served, 1)
         marks = set()
         for end in range(3000, 300_001, 3000):
@@ -242,7 +243,7 @@ def test_a_frame_is_complete_with_its_last_byte_however_it_is_divided(
                 # Up to the end of a record, or into its middle.
                 client.sendall(outgoing.read(rng.choice((-1, -1, 3, 100))))
                 await asyncio.sleep(rng.choice((0, 0.001)))
-                marks.add(secured.getsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT))
+                marks.add(secured.socket.getsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT))
             client.sendall(outgoing.read())
             async with asyncio.timeout(30):
                 while len(served.received) < end:
@@ -270,7 +271,7 @@ def test_a_closed_connection_does_not_keep_the_memory_of_openssl(tmp_path: Path)
         made = connections(tmp_path, BufferedEcho)
         served, client = await anext(made)
         secured = served.transport.get_extra_info("ssl_object")
-        engine = secured._sslobj
+        engine = served.transport.get_extra_info("stream") or secured._sslobj
         client.close()
         await served.lost.wait()
         unshared = object()
@@ -292,7 +293,7 @@ def test_the_end_of_an_answer_does_not_wait_for_an_acknowledgement(tmp_path: Pat
             accepted.setblocking(False)
             trusting = client_context(tmp_path)
             greeting = asyncio.create_task(asyncio.to_thread(trusting.wrap_socket, one, server_hostname="localhost"))
-            with await shake_hands(accepted, context, 30) as secured:
+            with (await shake_hands(accepted, context, 30)).socket as secured:
                 (await greeting).close()
                 assert secured.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
 

@@ -24,6 +24,7 @@ from corral.kafka.protocol.primitives import ProtocolError
 from corral.sasl.exchange import AuthenticationError
 from corral.system.net.address import Address
 from corral.system.net.dialing import dial
+from corral.system.tls.transport import connect_secured
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
     from corral.kafka.protocol.schema import Message
     from corral.sasl.credentials import Credentials
     from corral.sasl.exchange import ClientExchange
+    from corral.system.data_threads import DataThreads
+    from corral.system.native import Stream, Threads
     from corral.system.tls.contexts import Contexts
 
 T = TypeVar("T")
@@ -117,6 +120,8 @@ class BrokerConnection(asyncio.BufferedProtocol):
         """Whether the SASL session ends soon: new requests belong on another connection."""
         self._session_end: asyncio.TimerHandle | None = None
         self.on_lost: Callable[[], None] | None = None
+        self._threads: Threads | None = None
+        self._stream: Stream | None = None
 
     @classmethod
     async def open(
@@ -128,15 +133,22 @@ class BrokerConnection(asyncio.BufferedProtocol):
         timeout_s: float,
         login: Authenticator | None = None,
         tls: Contexts | None = None,
+        threads: DataThreads | None = None,
     ) -> Self:
         """Connect, negotiate versions (KIP-35), and authenticate. Raises OSError.
 
-        A broker that does not respond for ``timeout_s`` loses the connection.
+        A broker that does not respond for ``timeout_s`` loses the connection. ``threads`` receive large responses.
         """
         context, address = None if tls is None else tls.current(), Address(host, port)
-        _, connection = await dial(
-            lambda: cls(client_id, timeout_s, address), *address, timeout_s=timeout_s, tls=context
+        transport, connection = await dial(
+            lambda: cls(client_id, timeout_s, address),
+            *address,
+            timeout_s=timeout_s,
+            tls=context,
+            secure=None if threads is None else connect_secured,
         )
+        if threads is not None and not connection.is_lost:
+            connection._threads, connection._stream = threads.native, threads.stream_of(transport)
         try:
             await connection._negotiate()
             if login is not None:
@@ -322,6 +334,9 @@ class BrokerConnection(asyncio.BufferedProtocol):
     def connection_lost(self, exc: Exception | None) -> None:
         """See asyncio.BaseProtocol."""
         self.is_lost = True
+        if self._stream is not None:
+            self._stream.recall()
+            self._stream = None
         if isinstance(exc, OSError):
             self._loss = exc
         if self._raw_token is not None:
@@ -337,13 +352,18 @@ class BrokerConnection(asyncio.BufferedProtocol):
 
     def get_buffer(self, sizehint: int) -> memoryview:
         """See asyncio.BufferedProtocol."""
-        return self._buffer[self._end :]
+        # The size of a response decides whether a thread receives its rest.
+        return self._buffer[self._end :] if self._end or self._stream is None else self._buffer[:_BUFFER_BYTES]
 
     def buffer_updated(self, nbytes: int) -> None:
         """See asyncio.BufferedProtocol."""
         self._end += nbytes
-        if self._end < self._needed:
-            return
+        if self._end >= self._needed:
+            self._deliver_complete()
+        if nbytes and self._end and self._lend():
+            self._transport.pause_reading()
+
+    def _deliver_complete(self) -> None:
         buffer, start, end = self._buffer, 0, self._end
         needed = _SIZE.size
         while end - start >= _SIZE.size:
@@ -367,6 +387,28 @@ class BrokerConnection(asyncio.BufferedProtocol):
             self._buffer[:left] = buffer[start:end]
         self._end = left
         self._needed = needed
+
+    def _lend(self) -> bool:
+        """Let a thread receive the rest of a large response. Returns whether one does."""
+        threads, stream, buffer = self._threads, self._stream, self._buffer
+        if (
+            threads is None
+            or stream is None
+            or not threads.wants(self._needed - self._end)
+            or self._transport.is_closing()
+        ):
+            return False
+        return threads.receive(stream, buffer, 0, self._end, len(buffer), False, self._take_back)
+
+    def _take_back(self, end: int, _: object) -> None:
+        if self._transport.is_closing():
+            return
+        self._transport.resume_reading()
+        try:
+            self.buffer_updated(end - self._end)
+        except Exception:
+            self.close()
+            raise
 
     def _is_expected(self, frame: memoryview, size: int) -> bool:
         """Whether the start of a frame can be the next response. A TLS alert or HTTP would look like a huge frame."""

@@ -12,6 +12,7 @@ from corral.kafka.client.connection import AuthenticationFailedError, Authentica
 
 if TYPE_CHECKING:
     from corral.kafka.protocol.schema import Message
+    from corral.system.data_threads import DataThreads
     from corral.system.net.address import Address
     from corral.system.tls.contexts import Contexts
 
@@ -28,6 +29,7 @@ class Link:
         timeout_s: float,
         login: Authenticator | None = None,
         tls: Contexts | None = None,
+        threads: DataThreads | None = None,
     ) -> None:
         """``address`` tells where the broker listens now; None if it does not run."""
         self._address = address
@@ -35,6 +37,7 @@ class Link:
         self._timeout_s = timeout_s
         self._login = login
         self._tls = tls
+        self._threads = threads
         self._refusal = ""
         """Why the last authentication or handshake failed. The next attempt mostly ends in the same way."""
         self._connection: BrokerConnection | None = None
@@ -72,7 +75,12 @@ class Link:
         try:
             if address is not None:
                 connection = await BrokerConnection.open(
-                    *address, self._client_id, timeout_s=self._timeout_s, login=self._login, tls=self._tls
+                    *address,
+                    self._client_id,
+                    timeout_s=self._timeout_s,
+                    login=self._login,
+                    tls=self._tls,
+                    threads=self._threads,
                 )
             self._refusal = ""
         except (AuthenticationFailedError, ssl.SSLError) as error:
@@ -112,6 +120,7 @@ class Links:
         timeout_s: float,
         login: Authenticator | None = None,
         tls: Contexts | None = None,
+        threads: DataThreads | None = None,
     ) -> None:
         """``address`` tells where a broker listens; None if it does not run."""
         self._address = address
@@ -119,6 +128,7 @@ class Links:
         self._timeout_s = timeout_s
         self._login = login
         self._tls = tls
+        self.threads = threads
         self._links: dict[int, Link] = {}
         self._is_closed = False
 
@@ -131,7 +141,9 @@ class Links:
 
     def new(self, broker_id: int) -> Link:
         """A link of one's own, for requests that may take long: a broker answers those of a connection in turn."""
-        link = Link(lambda: self._address(broker_id), self._client_id, self._timeout_s, self._login, self._tls)
+        link = Link(
+            lambda: self._address(broker_id), self._client_id, self._timeout_s, self._login, self._tls, self.threads
+        )
         if self._is_closed:
             link.close()
         return link

@@ -10,7 +10,6 @@ from corral.kafka.log.results import NOTHING, Appended, Slice
 from corral.kafka.log.segment import LargestTimestamp
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.budget import Budget, OverBudgetError
-from corral.kafka.records.compression import new_inflater
 from corral.kafka.records.summary import PARSE_NS
 from corral.system.clock import Clock
 from corral.system.disk.filesystem import Data, FileSystem
@@ -39,5 +38,4 @@ if NATIVE is not None:
         Slice=Slice,
         decompress=_decompress,
         keepable_descriptors=keepable_descriptors,
-        new_inflater=new_inflater,
     )

@@ -45,7 +45,7 @@ class AdminPort:
         self._broker = broker
         self._others = others
         self._server = HttpServer(self.respond, policy=HostPolicy(settings.admin_server_hosts, "admin.server.hosts"))
-        self._loop_watch = LoopWatch()
+        self._loop_watch = LoopWatch(lambda: running.threads.counts().waited_ns / 1e9 if (running := broker()) else 0)
         self._readiness = Readiness()
         self._has_warned = False
         self.problems: Callable[[], Awaitable[list[str]]] = self.broker_problems

@@ -1,6 +1,6 @@
 """Metrics of one broker, under the names that the JMX exporter gives those of Apache Kafka with its example rules.
 
-Names of what Corral does not have, such as pools of threads, report what they would without any load: dashboards take a
+Names of what Corral does not have, such as request queues, report what they would without any load: dashboards take a
 missing number for a fault.
 """
 
@@ -66,7 +66,7 @@ _PHASES: Final[Mapping[str, Callable[[RequestTimes], Durations]]] = {
     "throttletimems": lambda times: times.throttled,
 }
 _QUEUES: Final = ("requestqueuetimems", "responsequeuetimems", "responsesendtimems")
-"""Corral has no queues between threads, so nothing waits in them."""
+"""Corral has no queues of requests or responses."""
 _ABSENT: Final = {
     "kafka_network_requestchannel_requestqueuesize": GAUGE,
     "kafka_network_requestchannel_responsequeuesize": GAUGE,
@@ -98,12 +98,13 @@ def broker_metrics(broker: Broker, idle_share: float) -> Iterator[Metric]:
     yield from _requests(broker)
     yield from _controller(broker)
     yield from _disk()
+    yield from _threads(broker)
     for name, value in {
         "kafka_server_replicafetchermanager_maxlag": broker.fetchers.max_lag,
         "kafka_server_fetchsessioncache_numincrementalfetchsessions": len(broker.fetch_sessions),
         "kafka_server_socket_server_metrics_connection_count": len(broker.connections),
         "corral_coordination_connected": broker.zookeeper.state is State.CONNECTED,
-        # One event loop does the work of Kafka's two pools of threads.
+        # Each request passes the event loop, so it stands for both of Kafka's pools.
         "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent": idle_share,
         "kafka_network_socketserver_networkprocessoravgidle_percent": idle_share,
         "kafka_network_socketserver_networkprocessoravgidlepercent": idle_share,
@@ -115,6 +116,27 @@ def broker_metrics(broker: Broker, idle_share: float) -> Iterator[Metric]:
 
 def _gauge(name: str, value: float) -> Metric:
     return Metric(name, GAUGE, [Sample(value)])
+
+
+def _threads(broker: Broker) -> Iterator[Metric]:
+    counts = broker.threads.counts()
+    network, io = {"pool": "network"}, {"pool": "io"}
+    started = [Sample(counts.network_threads, network), Sample(counts.io_threads, io)]
+    yield Metric("corral_threads_started", GAUGE, started, "Threads that the broker has needed so far.")
+    busy = [Sample(counts.network_busy_ns / 1e9, network), Sample(counts.io_busy_ns / 1e9, io)]
+    moved = [Sample(counts.received_bytes, {"direction": "in"}), Sample(counts.sent_bytes, {"direction": "out"})]
+    for name, samples, meaning in (
+        ("busy_seconds", busy, "Time in which the threads of a pool have worked."),
+        ("bytes", moved, "What network threads have received and sent."),
+        ("validated_batches", [Sample(counts.validated_batches)], "Batches of producers that threads found valid."),
+        ("appends", [Sample(counts.appends)], "Writes to logs that were handed to I/O threads."),
+        (
+            "awaited_seconds",
+            [Sample(counts.waited_ns / 1e9)],
+            "Time in which the event loop has waited for writes of I/O threads.",
+        ),
+    ):
+        yield Metric(f"corral_threads_{name}_total", COUNTER, samples, meaning)
 
 
 def _traffic(broker: Broker) -> Iterator[Metric]:

@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from corral.kafka.replication.quotas import ReplicationQuota
     from corral.kafka.replication.settings import ReplicationSettings
     from corral.system.clock import Clock
+    from corral.system.native import Threads
 
 log = logging.getLogger(__name__)
 
@@ -84,6 +85,7 @@ class Fetcher:
         "_session_epoch",
         "_session_id",
         "_settings",
+        "_threads",
         "_unwritten",
         "lags",
     )
@@ -100,6 +102,7 @@ class Fetcher:
     ) -> None:
         """``identity`` returns id and epoch of this broker."""
         self._links = links
+        self._threads: Shared[Threads | None] = None if links.threads is None else links.threads.native
         self._leader = leader
         self._settings = settings
         self._limits: Shared[Limits] = Limits(

@@ -164,6 +164,7 @@ class Broker:
         self.socket_server = SocketServer(
             config, machine, self.limited_log, self.connections, self.member.entity_configs, self.tokens
         )
+        self.threads = self.socket_server.threads
 
     @property
     def node_id(self) -> int:
@@ -188,6 +189,7 @@ class Broker:
         self.groups.timers.on_earlier_deadline = self._group_timer.update
         self.metadata.on_update(self.groups.topics_changed)
         try:
+            self.threads.start(self.config.network.num_network_threads, self.config.network.num_io_threads)
             await self.socket_server.bind()
             await self._read_cluster()
             await self._start_storage()
@@ -195,6 +197,7 @@ class Broker:
         except BaseException:
             await self.socket_server.close_listeners()
             await self.socket_server.stop_authentication()
+            self.threads.close()
             self.logs.abandon()
             raise
         self.scrubber.start((key, opened) for key, opened in self.logs if not self.metadata.has_one_replica(*key))
@@ -217,7 +220,7 @@ class Broker:
         mechanism = self.config.own_mechanism()
         login = None if mechanism is None else make_authenticator(mechanism, self._machine)
         tls = self.socket_server.security.to_brokers
-        self.links = Links(address, client_id, settings.replica_socket_timeout_ms / 1000, login, tls)
+        self.links = Links(address, client_id, settings.replica_socket_timeout_ms / 1000, login, tls, self.threads)
         self.controller_channel = ControllerChannel(
             self.member.live_broker,
             listener,
@@ -561,6 +564,7 @@ class Broker:
 
     async def _leave(self) -> None:
         """Act on neither changes of the cluster nor timers any more."""
+        self.threads.close()
         if self.tiers is not None:
             await self.tiers.stop()
         await self.member.leave()

@@ -1,6 +1,6 @@
 """The dynamic settings of a broker (KIP-226): which changes are accepted, and what the stored ones mean.
 
-A change is accepted only if it takes effect, or if it tunes what Corral does not have, such as a pool of threads.
+A change is accepted only if it takes effect, or if it tunes what Corral does not have, such as the cleaner's threads.
 """
 
 from __future__ import annotations
@@ -64,6 +64,8 @@ RECONFIGURABLE: Final = frozenset(
         "log.cleaner.backoff.ms",
         "log.cleaner.dedupe.buffer.size",
         "max.connections.per.ip",
+        "num.io.threads",
+        "num.network.threads",
         "num.replica.fetchers",
         "producer.id.expiration.ms",
         "remote.fetch.max.wait.ms",
@@ -350,7 +352,7 @@ def _broker_keys(error: ConfigError) -> list[str]:
 def is_harmful_to_ignore(key: str) -> bool:
     """Whether Apache's broker would follow a stored key about security or data. It ignores unknown keys too."""
     if key.startswith(LISTENER_PREFIX):
-        return not key.endswith((*NO_EFFECT, *LISTENER_LIMITS))
+        return not key.endswith((*NO_EFFECT, *LISTENER_LIMITS, "num.io.threads", "num.network.threads"))
     return is_guarded(key) and key in known_keys() and key not in NO_EFFECT
 
 

@@ -34,6 +34,7 @@ class Reconfigurer:
     def configure_broker(self, settings: Reconfiguration) -> None:
         """Follow the dynamic settings of the broker. Those for topics and for TLS go other ways."""
         self.socket_server.connections.configure(settings.network, settings.listener_limits)
+        self.socket_server.threads.configure(settings.network.num_network_threads, settings.network.num_io_threads)
         self.logs.settings = settings.logs
         self.logs.cordoned = settings.storage.cordoned
         self.fetchers.configure(settings.replication)

@@ -125,6 +125,9 @@ class SimulatedMachine(Machine):
         self._host = host
         self._draw_delay = draw_delay
 
+    def cores(self) -> int:
+        return 0
+
     def worker(self, name: str, loop: asyncio.AbstractEventLoop) -> SimulatedWorker:
         return SimulatedWorker(self._draw_delay, cast("Loop", loop))
 

@@ -16,7 +16,7 @@ from corral.system.metrics.exposition import COUNTER, GAUGE, Metric, Sample
 from corral.version import __version__
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
 _PROCESS: Final = Path("/proc/self")
 _CHECK_S: Final = 1.0
@@ -30,7 +30,9 @@ class LoopWatch:
     All clients of a server wait for its event loop, so this shows trouble before anything else does.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, blocked_s: Callable[[], float] = float) -> None:
+        """``blocked_s`` tells how long the loop has waited for other threads so far. That is not idle time."""
+        self._blocked_s = blocked_s
         self._timer: asyncio.TimerHandle | None = None
         self._due_s = 0.0
         self._delays_s = deque([0.0], _DELAYS_KEPT)
@@ -55,7 +57,7 @@ class LoopWatch:
 
     def idle_share(self) -> float:
         """The part of the time since the last call in which the loop's thread did not compute."""
-        now_s, cpu_s = time.monotonic(), time.thread_time()
+        now_s, cpu_s = time.monotonic(), time.thread_time() + self._blocked_s()
         passed_s = now_s - self._since_s
         if passed_s >= _MIN_PERIOD_S:
             self._idle_share = min(max(1 - (cpu_s - self._cpu_s) / passed_s, 0.0), 1.0)

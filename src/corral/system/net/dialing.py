@@ -5,21 +5,29 @@ from __future__ import annotations
 import asyncio
 import socket
 from contextlib import suppress
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, TypeAlias, TypeVar, cast
 
 if TYPE_CHECKING:
     import ssl
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable
 
 P = TypeVar("P", bound=asyncio.BaseProtocol)
+Secure: TypeAlias = "Callable[[Callable[[], P], str, int, ssl.SSLContext, str], Awaitable[tuple[asyncio.Transport, P]]]"
 
 
 async def dial(
-    factory: Callable[[], P], host: str, port: int, *, timeout_s: float, tls: ssl.SSLContext | None = None
+    factory: Callable[[], P],
+    host: str,
+    port: int,
+    *,
+    timeout_s: float,
+    tls: ssl.SSLContext | None = None,
+    secure: Secure[P] | None = None,
 ) -> tuple[asyncio.Transport, P]:
     """Connect to the first address of ``host`` that answers. Raises OSError, of which TimeoutError is one.
 
     With ``tls`` the connection is secured. If the context checks names, the certificate must have the name ``host``.
+    ``secure`` then replaces :func:`connect`.
 
     Each address gets an equal share of the time that is left: one whose network drops packets cannot use up all of it.
     ConnectionRefusedError means that the program does not run: at least one address refused, and none was silent.
@@ -39,6 +47,8 @@ async def dial(
         share_s = (deadline - loop.time()) / (len(addresses) - tried)
         try:
             async with asyncio.timeout(share_s):
+                if tls is not None and secure is not None:
+                    return await secure(factory, place, port, tls, host)
                 return await connect(factory, place, port, tls, host)
         except OSError as error:
             errors.append(error)

@@ -199,12 +199,12 @@ class Acceptor:
         secured = await shake_hands(connected, contexts.current(), _LIMIT_S)
         try:
             if contexts.revocation is not None:
-                await contexts.revocation.check(secured)
-            certificate = secured.getpeercert() if handshakes.checks_addresses else None
+                await contexts.revocation.check(secured.socket)
+            certificate = secured.socket.getpeercert() if handshakes.checks_addresses else None
             if certificate:
                 await check_address(certificate, host, allows_reverse_lookup=handshakes.allows_reverse_lookup)
         except BaseException:
-            secured.close()
+            secured.socket.close()
             raise
         TlsTransport(secured, self._factory(), _FAREWELL_S)
 

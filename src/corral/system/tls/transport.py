@@ -1,4 +1,4 @@
-"""TLS of accepted connections without the event loop's own, which passes each byte through several buffers.
+"""TLS without the event loop's own, which passes each byte through several buffers.
 
 OpenSSL reads and writes the socket itself. That takes half the processor time for small requests and for large ones.
 """
@@ -6,21 +6,24 @@ OpenSSL reads and writes the socket itself. That takes half the processor time f
 from __future__ import annotations
 
 import asyncio
+import os
 import socket
 import ssl
 import weakref
 from collections import deque
 from contextlib import suppress
-from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from corral.system.native import NATIVE
+from corral.system.native import Shared, shared_with_c
+from corral.system.tls.engine import ALL_READ, BETWEEN_RECORDS, PEER_LEFT, PythonEngine, Secured, wrap_socket
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-_RECORD_BYTES: Final = 16 << 10
-"""The longest record of TLS. After one of this length there is mostly another one."""
+    from corral.system.native import Stream
+
+P = TypeVar("P", bound=asyncio.BaseProtocol)
+
 _READ_BYTES: Final = 256 << 10
 _TURN_BYTES: Final = 1 << 20
 """A client that sends as fast as the server reads gets this much before other clients have their turn."""
@@ -28,27 +31,16 @@ _ALERT_S: Final = 1.0
 """How long a client that is refused has time to leave."""
 _FULL_BYTES: Final = 64 << 10
 """When more than this waits to be sent, the protocol is asked to pause."""
-_CORK: Final = getattr(socket, "TCP_CORK", None)
 _QUICK_ACK: Final = getattr(socket, "TCP_QUICKACK", None)
-_ALL_READ: Final = 0
-"""After a read: nothing else has arrived."""
-_PERHAPS_MORE: Final = 1
-_CLIENT_LEFT: Final = 2
-_BETWEEN_RECORDS: Final = 3
-"""OpenSSL holds no part of a record, so the socket shows all that comes next."""
 _LOW_WATER_MAX: Final = 32 << 10
 """For more, Linux would enlarge the socket's buffer."""
-_RETRY: Final = (ssl.SSLWantReadError, ssl.SSLWantWriteError)
-_native: Final = NATIVE
-"""See ``native/common/tls.c``."""
 
 
-async def shake_hands(connected: socket.socket, context: ssl.SSLContext, limit_s: float) -> ssl.SSLSocket:
+async def shake_hands(connected: socket.socket, context: ssl.SSLContext, limit_s: float) -> Secured:
     """Secure a connection as its server. The socket is used up, also by a failure.
 
     Raises ssl.SSLError, after the client was told the reason, and other kinds of OSError.
     """
-    loop = asyncio.get_running_loop()
     if connected.family != socket.AF_UNIX:
         # Otherwise the end of a long answer waits for the acknowledgement of the rest, which clients put off by 40 ms.
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -58,27 +50,57 @@ async def shake_hands(connected: socket.socket, context: ssl.SSLContext, limit_s
     except OSError:
         connected.close()
         raise ConnectionResetError("the client has left") from None
-    secured = context.wrap_socket(connected, server_side=True, do_handshake_on_connect=False)
+    secured = wrap_socket(connected, context, None)
     try:
         async with asyncio.timeout(limit_s):
-            while True:
-                try:
-                    secured.do_handshake()
-                except ssl.SSLWantReadError:
-                    await _ready(secured, loop.add_reader, loop.remove_reader)
-                except ssl.SSLWantWriteError:
-                    await _ready(secured, loop.add_writer, loop.remove_writer)
-                else:
-                    return secured
+            await _complete_handshake(secured.socket)
     except TimeoutError:
-        secured.close()
+        secured.socket.close()
         raise ConnectionAbortedError("the handshake takes too long") from None
     except ssl.SSLError:
-        await _wait_until_left(secured)
+        await _wait_until_left(secured.socket)
         raise
     except BaseException:
-        secured.close()
+        secured.socket.close()
         raise
+    return secured
+
+
+async def connect_secured(
+    factory: Callable[[], P], ip: str, port: int, context: ssl.SSLContext, name: str
+) -> tuple[asyncio.Transport, P]:
+    """As :func:`corral.system.net.dialing.connect`, with a :class:`TlsTransport`."""
+    family, kind, _, _, address = socket.getaddrinfo(ip, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)[0]
+    loop = asyncio.get_running_loop()
+    with socket.socket(family, kind) as connected:
+        connected.setblocking(False)
+        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        with suppress(BlockingIOError):
+            connected.connect(address)
+        await _ready(connected, loop.add_writer, loop.remove_writer)
+        if number := connected.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+            raise OSError(number, os.strerror(number))
+        secured = wrap_socket(connected, context, name)
+    try:
+        await _complete_handshake(secured.socket)
+    except BaseException as error:
+        secured.socket.close()
+        if isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError | ssl.SSLSyscallError):
+            raise ConnectionResetError("the server has left during the TLS handshake") from None
+        raise
+    protocol = factory()
+    return TlsTransport(secured, protocol, _ALERT_S), protocol
+
+
+async def _complete_handshake(secured: ssl.SSLSocket) -> None:
+    loop = asyncio.get_running_loop()
+    while True:
+        try:
+            return secured.do_handshake()
+        except ssl.SSLWantReadError:
+            await _ready(secured, loop.add_reader, loop.remove_reader)
+        except ssl.SSLWantWriteError:
+            await _ready(secured, loop.add_writer, loop.remove_writer)
 
 
 async def _wait_until_left(refused: ssl.SSLSocket) -> None:
@@ -101,36 +123,31 @@ async def _ready(waiting: socket.socket, add: Callable[..., None], remove: Calla
         remove(waiting)
 
 
+@shared_with_c("in_tls_transport")
 class TlsTransport(asyncio.Transport):
     """A secured connection, for a protocol of asyncio.
 
     A buffered protocol may have the attribute ``missing_bytes``: how much has to arrive before it can do anything.
+    It may lend the extra ``stream`` to threads: for receiving while reading is paused, for sending while it writes
+    nothing and the write buffer is empty.
     """
 
-    def __init__(self, secured: ssl.SSLSocket, protocol: asyncio.BaseProtocol, farewell_s: float) -> None:
+    __slots__ = ("__dict__", "__weakref__", "_queued", "_stream")
+
+    def __init__(self, secured: Secured, protocol: asyncio.BaseProtocol, farewell_s: float) -> None:
         """Calls ``connection_made``. A closed connection waits for ``farewell_s`` until the client agrees."""
         super().__init__()
         self._loop = asyncio.get_running_loop()
-        self._secured = secured
-        self._engine: Any = secured._sslobj  # type: ignore[attr-defined]
-        """What the socket calls. Each of its own methods calls two others first, and small requests would feel that."""
-        self._has_pending: Callable[[], object] = self._engine.pending
-        """Whether OpenSSL holds bytes, which the socket does not show."""
-        self._read_pending: Callable[[memoryview, int], tuple[int, int]] | None = None
-        if (
-            _native is not None
-            and isinstance(protocol, asyncio.BufferedProtocol)
-            and _native.tls_read_ahead(self._engine)
-        ):
-            self._has_pending = partial(_native.tls_has_pending, self._engine)
-            self._read_pending = partial(_native.tls_read_pending, self._engine)
+        self._secured = secured.socket
+        self._stream: Shared[Stream | None] = secured.stream
+        self._engine = secured.stream or PythonEngine(secured.socket)
         self._farewell_s = farewell_s
         self._peer = None
         with suppress(OSError):  # The client may have left already.
-            self._peer = secured.getpeername()
+            self._peer = self._secured.getpeername()
         self._queue: deque[memoryview] = deque()
         """What OpenSSL has not taken yet. After an attempt it must get the same bytes again."""
-        self._queued = 0
+        self._queued: Shared[int] = 0
         self._full = _FULL_BYTES
         self._is_full = False
         self._is_reading = False
@@ -142,7 +159,7 @@ class TlsTransport(asyncio.Transport):
         self._is_closing = False
         self._is_lost = False
         self._farewell: asyncio.TimerHandle | None = None
-        self._close_socket: Callable[[], object] = secured.close
+        self._close_socket: Callable[[], object] = self._secured.close
         self.set_protocol(protocol)
         protocol.connection_made(self)
         if not self._is_closing:
@@ -156,6 +173,8 @@ class TlsTransport(asyncio.Transport):
             return self._peer
         if name == "socket":
             return self._secured
+        if name == "stream":
+            return self._stream
         if name == "sockname":
             return self._secured.getsockname()
         if name == "ssl_object":
@@ -195,7 +214,7 @@ class TlsTransport(asyncio.Transport):
             reader = self._read
             self._reader = weakref.ref(reader, self._reader_dropped)
             self._loop.add_reader(self._secured, reader)
-            if self._has_read_eof or self._has_pending():
+            if self._has_read_eof or self._engine.has_pending():
                 self._loop.call_soon(self._read)
 
     def _reader_dropped(self, _reader: object) -> None:
@@ -231,12 +250,10 @@ class TlsTransport(asyncio.Transport):
             data = b""
             try:
                 if self._is_buffered:
-                    count, then = self._fill(memoryview(protocol.get_buffer(-1)), awaited - turn)
+                    count, then = self._engine.fill(memoryview(protocol.get_buffer(-1)), awaited - turn)
                 else:
-                    data, then = self._take()
+                    data, then = self._engine.take()
                     count = len(data)
-            except _RETRY:
-                return
             except OSError as error:
                 self._lose(error)
                 return
@@ -244,19 +261,19 @@ class TlsTransport(asyncio.Transport):
                 protocol.data_received(data)
             elif count:
                 protocol.buffer_updated(count)
-            if then == _BETWEEN_RECORDS:
+            if then == BETWEEN_RECORDS:
                 if missing := getattr(protocol, "missing_bytes", 0):
                     self._await(min(missing, _LOW_WATER_MAX))
                 return
-            if then == _ALL_READ:
+            if then == ALL_READ:
                 return
-            if then == _CLIENT_LEFT:
+            if then == PEER_LEFT:
                 # As without TLS, a protocol that has paused learns it when it resumes: it may still hold requests.
                 self._has_read_eof = True
                 continue
             turn += count
             if turn >= _TURN_BYTES:
-                if self._has_pending():
+                if self._engine.has_pending():
                     self._loop.call_soon(self._read)
                 return
 
@@ -271,58 +288,6 @@ class TlsTransport(asyncio.Transport):
             if count and _QUICK_ACK is not None:
                 # With Nagle's algorithm, the client holds the rest back until the delayed acknowledgement, for 40 ms.
                 self._secured.setsockopt(socket.IPPROTO_TCP, _QUICK_ACK, 1)
-
-    def _fill(self, buffer: memoryview, awaited: int) -> tuple[int, int]:
-        """Put what has arrived into a buffer. Returns the number of bytes, and what comes then."""
-        read = self._engine.read
-        size, count = len(buffer), 0
-        awaited = min(awaited, size)
-        try:
-            count = taken = read(size, buffer)
-            if taken and self._read_pending is not None:
-                return self._read_pending(buffer, count)
-            while taken and count < awaited:
-                taken = read(size - count, buffer[count:])
-                count += taken
-            if 0 < taken < _RECORD_BYTES and not self._has_pending():
-                # Mostly the end of a request, after which there is nothing to read.
-                return count, _BETWEEN_RECORDS
-            while taken and count < size:
-                taken = read(size - count, buffer[count:])
-                count += taken
-        except _RETRY:
-            if not count:
-                raise
-            return count, _ALL_READ
-        except ssl.SSLEOFError:
-            return count, _CLIENT_LEFT
-        return count, _PERHAPS_MORE if taken else _CLIENT_LEFT
-
-    def _take(self) -> tuple[bytes, int]:
-        """What has arrived, and what comes then."""
-        read = self._engine.read
-        parts: list[bytes] = []
-        then = _PERHAPS_MORE
-        try:
-            data: bytes = read(_RECORD_BYTES)
-            if 0 < len(data) < _RECORD_BYTES and not self._has_pending():
-                return data, _ALL_READ
-            count = 0
-            while data and count < _READ_BYTES:
-                parts.append(data)
-                count += len(data)
-                data = read(_RECORD_BYTES)
-            if data:
-                parts.append(data)
-            else:
-                then = _CLIENT_LEFT
-        except _RETRY:
-            if not parts:
-                raise
-            then = _ALL_READ
-        except ssl.SSLEOFError:
-            then = _CLIENT_LEFT
-        return b"".join(parts), then
 
     def _client_left(self) -> None:
         if not self._is_closing:
@@ -348,26 +313,12 @@ class TlsTransport(asyncio.Transport):
         if self._is_closing or not data:
             return
         if not self._queue:
-            send, size = self._engine.write, len(data)
-            is_long = size > _RECORD_BYTES
-            if is_long:
-                # OpenSSL takes one record at a time. Full packets wake the client up less often than records.
-                self._hold_packets(True)
-            count = 0
             try:
-                count = send(data)
-                if is_long:
-                    view = memoryview(data)
-                    while count < size:
-                        count += send(view[count:])
-            except _RETRY:
-                pass
+                count = self._engine.send(data)
             except OSError as error:
                 self._lose(error)
                 return
-            if is_long:
-                self._hold_packets(False)
-            if count == size:
+            if count == len(data):
                 return
             # Only what was refused must stay the same. The caller may change its own buffer.
             rest = memoryview(data)[count:]
@@ -381,12 +332,6 @@ class TlsTransport(asyncio.Transport):
             self._is_full = True
             self._protocol.pause_writing()
 
-    def _hold_packets(self, is_held: bool) -> None:
-        """Let the kernel send only full packets, or what is left of them."""
-        if _CORK is not None:
-            with suppress(OSError):  # Not every connection is one of TCP.
-                self._secured.setsockopt(socket.IPPROTO_TCP, _CORK, is_held)
-
     def writelines(self, list_of_data: Iterable[bytes | bytearray | memoryview[Any]]) -> None:
         """See asyncio.WriteTransport."""
         self.write(b"".join(list_of_data))
@@ -397,17 +342,15 @@ class TlsTransport(asyncio.Transport):
         try:
             while queue:
                 part = queue[0]
-                count = self._engine.write(part)
+                count = self._engine.send(part[:_TURN_BYTES])
                 self._queued -= count
                 turn += count
-                if count == len(part):
-                    queue.popleft()
-                else:
+                if count < len(part):
                     queue[0] = part[count:]
+                    break
+                queue.popleft()
                 if turn >= _TURN_BYTES:
                     break
-        except _RETRY:
-            pass
         except OSError as error:
             self._lose(error)
             return
@@ -428,6 +371,7 @@ class TlsTransport(asyncio.Transport):
         if self._is_closing:
             return
         self.pause_reading()
+        self._engine.recall()
         self._is_closing = True
         self._farewell = self._loop.call_later(self._farewell_s, self._lose, None)
         # The loop may end before the client agrees.
@@ -465,6 +409,7 @@ class TlsTransport(asyncio.Transport):
     def _lose(self, error: Exception | None) -> None:
         if self._is_lost:
             return
+        self._engine.recall()
         self._is_lost = self._is_closing = True
         self._is_reading = False
         self._loop.remove_reader(self._secured)
@@ -481,5 +426,4 @@ class TlsTransport(asyncio.Transport):
         finally:
             self._close_socket()
             # OpenSSL's 30 KB must not wait for a full garbage collection, which does not count such memory.
-            self._engine = self._read_pending = None
-            self._has_pending = bool
+            self._engine, self._stream = PythonEngine(self._secured), None

@@ -78,6 +78,8 @@ def in_force(broker: Broker) -> dict[str, Any]:
         "max.connection.creation.rate": connections._max_rate,
         "max.connections": connections._max,
         "max.connections.per.ip": connections._max_per_host,
+        "num.io.threads": broker.threads.io_max,
+        "num.network.threads": broker.threads.network_max,
         "num.replica.fetchers": broker.fetchers._settings.num_replica_fetchers,
         **{
             key: getattr(group, name)
@@ -108,7 +110,7 @@ async def test_each_key_of_kafka_takes_effect_or_is_refused(tmp_path: Path) -> N
         assert 54321 not in in_force(broker).values()
         for key, text, reason in (
             ("log.retention.msec", 1, "the key is unknown"),
-            ("num.io.threads", "many", "Not a number"),
+            ("background.threads", "many", "Not a number"),
             ("listeners", "PLAINTEXT://:1", "does not follow it"),
             ("principal.builder.class", "a.B", "cannot run Java classes"),
             ("listener.name.plaintext.ssl.client.auth", "required", "would not use it"),
@@ -167,11 +169,12 @@ async def test_stored_settings_that_cannot_be_followed(tmp_path: Path, caplog: p
         with pytest.raises(ConfigError, match="/config/brokers/1 is refused"):
             await cluster.start(1)
         # Earlier versions stored any key, as Kafka does.
-        await store(cluster, "<default>", {"retention.ms": "1", "listener.name.gone.max.connections": "1"})
-        await store(cluster, 2, {"num.io.threads": "2", "max.connections": "many", "num.replica.fetchers": "3"})
+        of_listener = {"listener.name.gone.max.connections": "1", "listener.name.plaintext.num.network.threads": "1"}
+        await store(cluster, "<default>", {"retention.ms": "1", **of_listener})
+        await store(cluster, 2, {"background.threads": "2", "max.connections": "many", "num.replica.fetchers": "3"})
         broker = await cluster.start(2, cluster_id="5L6g3nShT-eMCtK--X86sw")
         assert broker.fetchers._settings.num_replica_fetchers == 3
-        assert "num.io.threads in /config/brokers/2 has no effect" in caplog.text
+        assert "background.threads in /config/brokers/2 has no effect" in caplog.text
         assert "retention.ms in /config/brokers/<default> has no effect" in caplog.text
         assert "max.connections has a wrong value" in caplog.text
         assert "the cluster keeps its id" in caplog.text

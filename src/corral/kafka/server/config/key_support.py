@@ -21,7 +21,7 @@ NO_EFFECT: Final = _keys(
     group.consumer.assignor.offload.enable group.coordinator.append.linger.ms group.coordinator.background.threads
     group.coordinator.cached.buffer.max.bytes group.coordinator.threads group.share.assignor.offload.enable
     group.streams.assignor.offload.enable log.cleaner.io.buffer.load.factor log.cleaner.io.buffer.size
-    log.cleaner.threads num.io.threads num.network.threads num.recovery.threads.per.data.dir
+    log.cleaner.threads num.recovery.threads.per.data.dir
     num.replica.alter.log.dirs.threads offsets.load.buffer.size producer.purgatory.purge.interval.requests
     queued.max.request.bytes queued.max.requests remote.log.manager.expiration.thread.pool.size
     remote.log.manager.follower.thread.pool.size replica.socket.receive.buffer.bytes share.coordinator.append.linger.ms

@@ -91,6 +91,9 @@ class NetworkSettings:
     max_connections_per_ip_overrides: str = setting(_HOST_LIMITS, Text("HOST:NUMBER, several with commas"), "-")
     connections_max_idle_ms: int = setting("connections.max.idle.ms", Whole(-1, LONG_MAX, decimal_only=True), 600_000)
     """-1 keeps idle connections open."""
+    num_network_threads: int = setting("num.network.threads", _SIZE, 3)
+    num_io_threads: int = setting("num.io.threads", _SIZE, 8)
+    """Both are maxima; see :mod:`corral.system.data_threads`."""
 
     def __post_init__(self) -> None:
         admit(self)

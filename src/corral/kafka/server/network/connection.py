@@ -11,6 +11,7 @@ import asyncio
 import logging
 import struct
 from collections import deque
+from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol, TypeAlias, cast
 
 from corral.kafka.server.network.output import Part, make_output
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
     from corral.kafka.server.metrics.requests import RequestTimes
     from corral.kafka.server.network.authentication import ConnectionAuthentication
     from corral.kafka.server.network.output import Output
+    from corral.system.data_threads import DataThreads
+    from corral.system.native import Stream, Threads
 
 log = logging.getLogger(__name__)
 
@@ -33,6 +36,8 @@ _SIZE: Final = struct.Struct(">i")
 _SIZE_BYTES: Final = _SIZE.size
 _REQUESTS_IN_TURN: Final = 4
 """Requests other than Produce that are handled before other clients are served. One read may bring thousands."""
+_STAYING: Final = 4
+"""A connection stays with the threads until its requests are this many times smaller than those that brought it."""
 _SRVR: Final = int.from_bytes(b"srvr")
 """ZooKeeper's admin command, read as a size. `corral doctor` and the console send it to find out what a port is."""
 
@@ -100,6 +105,7 @@ class Service(Protocol):
 
     buffers: ReceiveBuffers
     request_bytes_max: int
+    threads: DataThreads
 
     def connected(self, connection: Connection) -> bool:
         """Whether the connection is accepted."""
@@ -130,10 +136,13 @@ class Connection(asyncio.BufferedProtocol):
         "_buffers",
         "_end",
         "_frame_end",
+        "_inspections",
         "_is_flush_due",
         "_is_handling",
+        "_is_lent",
         "_is_muted",
         "_is_paused",
+        "_is_producer",
         "_loop",
         "_muted_until_s",
         "_outgoing",
@@ -142,6 +151,8 @@ class Connection(asyncio.BufferedProtocol):
         "_pending",
         "_service",
         "_start",
+        "_stream",
+        "_threads",
         "_transport",
         "_unmuting",
         "client_host",
@@ -191,6 +202,15 @@ class Connection(asyncio.BufferedProtocol):
         self._unmuting: asyncio.TimerHandle | None = None
         self._muted_until_s = 0.0
         self._is_paused = False
+        self._stream: Stream | None = None
+        self._threads: Shared[Threads | None] = None
+        """Both are None if threads cannot serve this connection."""
+        self._is_lent = False
+        """Whether a thread receives instead of the transport. Meanwhile the own buffer is the thread's."""
+        self._is_producer: Shared[bool] = False
+        """Whether the client was ever allowed to write to a topic. Threads decompress nothing for other clients."""
+        self._inspections: Shared[object] = None
+        """What threads have found in the batches that are being handled."""
 
     # What the event loop calls.
 
@@ -198,7 +218,10 @@ class Connection(asyncio.BufferedProtocol):
         """See asyncio.BaseProtocol."""
         self._transport = cast("asyncio.Transport", transport)
         self._loop: Shared[asyncio.AbstractEventLoop] = asyncio.get_running_loop()
-        self._output: Shared[Output] = make_output(self._transport, self._loop, self.resume, self.abort)
+        threads, stream, hand_over = self._service.threads.native, self._service.threads.stream_of(transport), None
+        if threads is not None and stream is not None:
+            self._threads, self._stream, hand_over = threads, stream, partial(threads.send, stream)
+        self._output: Shared[Output] = make_output(self._transport, self._loop, self.resume, self.abort, hand_over)
         peer = self._transport.get_extra_info("peername")
         # On a socket for both families, IPv4 addresses have a prefix, which rules and limits for hosts do not have.
         self.client_host = peer[0].removeprefix("::ffff:") if peer else ""
@@ -209,6 +232,9 @@ class Connection(asyncio.BufferedProtocol):
     def connection_lost(self, exc: Exception | None) -> None:
         """See asyncio.BaseProtocol."""
         self.is_closed = True
+        if self._stream is not None:
+            self._stream.recall()
+            self._stream = None
         self._output.close()
         for answer in self._pending:
             if answer.on_lost is not None:
@@ -239,8 +265,46 @@ class Connection(asyncio.BufferedProtocol):
             self._handle_frames(self._buffers.shared, 0, nbytes)
         else:
             self._end += nbytes
+            nbytes = self._end - self._start
             if self._end >= self._frame_end:
                 self._handle_frames(self._own, self._start, self._end)
+        if self._threads is not None and self._lend(nbytes):
+            self._transport.pause_reading()
+
+    def _lend(self, recent_bytes: int) -> bool:
+        """Let a thread receive the next requests, if they are probably large. Returns whether one does."""
+        threads, stream = self._threads, self._stream
+        if threads is None or stream is None or not threads.wants(recent_bytes + self.missing_bytes):
+            return False
+        if self.is_closed or self._is_paused or self.gate is not None:
+            return False
+        if self._own is None:
+            buffer, start, end = self._buffers.allocate(SHARED_BYTES), 0, 0
+        else:
+            buffer, start, end = self._own, self._start, self._end
+        done = partial(self._take_back, buffer, start, end)
+        self._is_lent = threads.receive(stream, buffer, start, end, self.request_bytes_max, self._is_producer, done)
+        if self._is_lent:
+            self._own = None
+        elif self._own is None:
+            self._buffers.give_back(buffer)
+        return self._is_lent
+
+    def _take_back(self, buffer: memoryview, start: int, old_end: int, end: int, inspections: object) -> None:
+        """Handle what a thread has received. The transport finds an error or the end of the stream by itself."""
+        if self.is_closed:
+            return
+        self.was_active |= end > old_end
+        self._own, self._inspections = buffer, inspections
+        try:
+            self._handle_frames(buffer, start, end)
+        except Exception:
+            self.abort()
+            raise
+        finally:
+            self._is_lent, self._inspections = False, None
+        if not (end > old_end and self._lend(_STAYING * (end - start))) and not self._is_paused and not self.is_closed:
+            self._transport.resume_reading()
 
     @property
     def missing_bytes(self) -> int:
@@ -370,13 +434,18 @@ class Connection(asyncio.BufferedProtocol):
         elif self._own is not None:
             self._release()
         if is_waiting != self._is_paused:
-            self._is_paused = is_waiting
-            if is_waiting:
-                self._transport.pause_reading()
-            else:
-                self._transport.resume_reading()
+            self._set_paused(is_waiting)
         if self._outgoing:
             self._flush()
+
+    def _set_paused(self, is_paused: bool) -> None:
+        self._is_paused = is_paused
+        if self._is_lent:
+            return
+        if is_paused:
+            self._transport.pause_reading()
+        else:
+            self._transport.resume_reading()
 
     def _keep(self, data: memoryview, start: int, end: int, needed: int) -> None:
         """Keep ``data[start:end]`` in a buffer that has room for ``needed`` bytes, and for one more if it is full."""

@@ -5,6 +5,8 @@ could not send a file without copying. What is not in the page cache is first re
 must not wait for the disk. Slices are copied only when they are next, so a slow client holds little memory.
 
 Where a connection is more than a socket, its transport has to send everything.
+
+A busy broker lets a network thread send the head of the queue. The code here continues where that thread has stopped.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ from __future__ import annotations
 import os
 import socket
 from collections import deque
+from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 
 from corral.kafka.log.partition_log import Slice
@@ -26,6 +29,8 @@ if TYPE_CHECKING:
 _POLL_S: Final = 0.005
 
 Part: TypeAlias = bytes | bytearray | memoryview | Slice
+HandOver: TypeAlias = "Callable[[Sequence[Part], Callable[[int, int, bytes, int], None]], bool]"
+"""Offers parts to a network thread; see ``send`` in ``native/threads/data_threads.c``."""
 _Read: TypeAlias = "Callable[[int, int, int], bytes | bytearray | None]"
 
 _CHUNK_BYTES: Final = 1 << 20
@@ -68,6 +73,7 @@ def make_output(
     loop: asyncio.AbstractEventLoop,
     drained: Callable[[], None],
     failed: Callable[[], None],
+    hand_over: HandOver | None = None,
 ) -> Output:
     """The fastest way to send over a connection.
 
@@ -78,12 +84,15 @@ def make_output(
     if connection is None:
         return TransportOutput(transport, None, drained, failed)
     if transport.get_extra_info("sslcontext") is not None:
-        return TransportOutput(transport, loop, drained, failed)
-    return SocketOutput(loop, connection.fileno(), drained, failed)
+        return TransportOutput(transport, loop, drained, failed, hand_over)
+    return SocketOutput(loop, connection.fileno(), drained, failed, hand_over)
 
 
+@shared_with_c("in_transport_output")
 class TransportOutput:
     """Reads the slices of files, and sends everything through the event loop's transport."""
+
+    __slots__ = ("_awaits_thread", "_drained", "_failed", "_hand_over", "_is_paused", "_loop", "_queue", "_transport")
 
     def __init__(
         self,
@@ -91,16 +100,18 @@ class TransportOutput:
         loop: asyncio.AbstractEventLoop | None,
         drained: Callable[[], None],
         failed: Callable[[], None],
+        hand_over: HandOver | None = None,
     ) -> None:
         """Without ``loop``, no thread reads what is not in the page cache."""
-        self._transport = transport
+        self._transport: Shared[asyncio.Transport] = transport
         self._loop = loop
         self._drained = drained
         self._failed = failed
-        self._queue: deque[Part] = deque()
-        self._is_paused = False
-        self._is_reading = False
-        """Whether a thread reads what comes next from the disk."""
+        self._hand_over = hand_over
+        self._queue: Shared[deque[Part]] = deque()
+        self._is_paused: Shared[bool] = False
+        self._awaits_thread = False
+        """Whether a thread reads what comes next from the disk, or sends it."""
 
     @property
     def is_blocked(self) -> bool:
@@ -120,6 +131,7 @@ class TransportOutput:
         """See :class:`Output`."""
         self._queue.clear()
         self._drained = self._failed = lambda: None  # as in SocketOutput
+        self._hand_over = None
 
     def pause(self) -> None:
         """See :class:`Output`."""
@@ -130,16 +142,19 @@ class TransportOutput:
         self._is_paused = False
         self._go_on()
 
-    def _go_on(self, *, is_cached: bool = False) -> None:
-        self._send_queue(is_cached=is_cached)
+    def _go_on(self, *, is_cached: bool = False, may_lend: bool = True) -> None:
+        self._send_queue(is_cached=is_cached, may_lend=may_lend)
         if not self.is_blocked:
             self._drained()
 
-    def _send_queue(self, *, is_cached: bool = False) -> None:
+    def _send_queue(self, *, is_cached: bool = False, may_lend: bool = True) -> None:
         """``is_cached``: the next chunk was just read."""
         queue = self._queue
+        is_free = may_lend and not self._awaits_thread
+        if is_free and self._hand_over is not None and not self._transport.get_write_buffer_size():
+            self._awaits_thread = self._hand_over(queue, partial(self._was_sent, is_cached))
         read: _Read = os.pread if self._loop is None else cold_reads.read_cached
-        while queue and not self._is_paused and not self._is_reading:
+        while queue and not self._is_paused and not self._awaits_thread:
             _join_next(queue, read)
             part = queue[0]
             read_next, is_cached = os.pread if is_cached else read, False
@@ -153,13 +168,21 @@ class TransportOutput:
                 data = b""
             if data is None:
                 assert self._loop is not None
-                self._is_reading = True
+                self._awaits_thread = True
                 _load_next(queue, self._loop).add_done_callback(self._was_read)
                 return
             self._send_slice(part, data)
 
+    def _was_sent(self, was_cached: bool, parts: int, offset: int, unsent: bytes, sent_bytes: int) -> None:
+        self._awaits_thread = False
+        if self._queue:
+            _drop_taken(self._queue, parts, offset)
+            # OpenSSL may have encrypted its start already.
+            self._transport.write(unsent)
+            self._go_on(is_cached=was_cached and not sent_bytes, may_lend=sent_bytes > 0)
+
     def _was_read(self, reading: asyncio.Future[None]) -> None:
-        self._is_reading = False
+        self._awaits_thread = False
         if reading.exception() is not None:
             self._queue.clear()
             self._failed()
@@ -184,7 +207,17 @@ class TransportOutput:
 class SocketOutput:
     """Sends through the descriptor of a socket. See :func:`make_output` for the arguments."""
 
-    __slots__ = ("_drained", "_duplicate", "_failed", "_is_reading", "_loop", "_poll", "_queue", "_socket")
+    __slots__ = (
+        "_awaits_thread",
+        "_drained",
+        "_duplicate",
+        "_failed",
+        "_hand_over",
+        "_loop",
+        "_poll",
+        "_queue",
+        "_socket",
+    )
 
     def __init__(
         self,
@@ -192,14 +225,16 @@ class SocketOutput:
         descriptor: int,
         drained: Callable[[], None],
         failed: Callable[[], None],
+        hand_over: HandOver | None = None,
     ) -> None:
         self._loop = loop
         self._socket: Shared[int] = descriptor
         self._drained = drained
         self._failed = failed
+        self._hand_over = hand_over
         self._queue: Shared[deque[Part]] = deque()
-        self._is_reading = False
-        """Whether a thread reads what comes next from the disk."""
+        self._awaits_thread = False
+        """Whether a thread reads what comes next from the disk, or sends it."""
         self._duplicate: socket.socket | None = None
         """The same connection with a descriptor of its own: the loop watches the original one for the transport."""
         self._poll: asyncio.TimerHandle | None = None
@@ -225,7 +260,7 @@ class SocketOutput:
                 return
             parts = (memoryview(part)[count:],)
         queue.extend(parts)
-        if not was_blocked and not self._send_queue() and not self._is_reading:
+        if not was_blocked and not self._send_queue() and not self._awaits_thread:
             self._watch()
 
     def _watch(self) -> None:
@@ -240,7 +275,7 @@ class SocketOutput:
         self._poll = None
         if self._send_queue():
             self._drained()
-        elif not self._is_reading:
+        elif not self._awaits_thread:
             self._watch()
 
     def _own_socket(self) -> socket.socket | None:
@@ -276,25 +311,41 @@ class SocketOutput:
 
     def _continue(self) -> None:
         is_done = self._send_queue()
-        if (is_done or self._is_reading) and self._duplicate is not None:
+        if (is_done or self._awaits_thread) and self._duplicate is not None:
             self._loop.remove_writer(self._duplicate.fileno())
         if is_done:
             self._drained()
 
     def _was_read(self, reading: asyncio.Future[None]) -> None:
-        self._is_reading = False
+        self._awaits_thread = False
         if reading.exception() is not None:
             self._fail()
         elif self._send_queue(is_cached=True):
             self._drained()
-        elif not self._is_reading:
+        elif not self._awaits_thread:
+            self._watch()
+
+    def _was_sent(self, was_cached: bool, parts: int, offset: int, unsent: bytes, sent_bytes: int) -> None:
+        self._awaits_thread = False
+        if not self._queue:
+            return
+        _drop_taken(self._queue, parts, offset)
+        if unsent:
+            self._queue.appendleft(unsent)
+        if not self._queue or (self._send_queue() if sent_bytes else self._send_here(is_cached=was_cached)):
+            self._drained()
+        elif not self._awaits_thread:
             self._watch()
 
     def _send_queue(self, *, is_cached: bool = False) -> bool:
-        """Send until the queue is empty (True), or the client or the disk must be waited for.
+        """Send until the queue is empty (True), or the client, the disk or a thread must be waited for."""
+        if self._hand_over is not None and self._hand_over(self._queue, partial(self._was_sent, is_cached)):
+            self._awaits_thread = True
+            return False
+        return self._send_here(is_cached=is_cached)
 
-        ``is_cached``: the next chunk was just read.
-        """
+    def _send_here(self, *, is_cached: bool) -> bool:
+        """As :meth:`_send_queue`, without a network thread. ``is_cached``: the next chunk was just read."""
         queue = self._queue
         turn = 0
         try:
@@ -305,7 +356,7 @@ class SocketOutput:
                     size = part.size
                     chunk = min(size, _CHUNK_BYTES)
                     if not is_cached and not cold_reads.is_cached(part.descriptor, chunk, part.position):
-                        self._is_reading = True
+                        self._awaits_thread = True
                         _load_next(queue, self._loop).add_done_callback(self._was_read)
                         return False
                     count = os.sendfile(self._socket, part.descriptor, part.position, chunk)
@@ -340,6 +391,19 @@ class SocketOutput:
     def _fail(self) -> None:
         self._queue.clear()
         self._failed()
+
+
+def _drop_taken(queue: deque[Part], parts: int, offset: int) -> None:
+    """Remove some parts from the head of a queue, and ``offset`` bytes of the next one."""
+    if parts == len(queue):
+        queue.clear()
+        return
+    for _ in range(parts):
+        queue.popleft()
+    if isinstance(part := queue[0], Slice):
+        queue[0] = Slice(part.file, part.position + offset, part.size - offset)
+    else:
+        queue[0] = memoryview(part)[offset:]
 
 
 def _join_next(queue: deque[Part], read: _Read) -> None:

@@ -26,6 +26,7 @@ from corral.kafka.server.network.connection import (
 )
 from corral.kafka.server.network.listener_security import ListenerSecurity
 from corral.kafka.server.network.receive_buffers import ReceiveBuffers
+from corral.system.data_threads import DataThreads
 from corral.system.net.listeners import Listener, close_listeners, listen
 from corral.system.tls.contexts import subject_name
 
@@ -67,6 +68,7 @@ class SocketServer:
         tokens: DelegationTokens | None,
     ) -> None:
         self.buffers = ReceiveBuffers()
+        self.threads = DataThreads(machine.cores())
         self.request_bytes_max = config.network.socket_request_max_bytes
         self.connections = connections
         self.security = ListenerSecurity(config)

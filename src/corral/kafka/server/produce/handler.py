@@ -60,14 +60,14 @@ _TOO_MUCH: Final = (
 
 @shared_with_c("UNFINISHED")
 class Unfinished(NamedTuple):
-    """A request of which C has appended only the first batches."""
+    """A request of which C has appended only some batches: the first ones, unless a write in a thread has failed."""
 
     body_position: int
-    appended: list[tuple[int, int, int]]
-    """First offset, append time and log start offset for each of them."""
+    appended: dict[int, tuple[int, int, int]]
+    """First offset, append time and log start offset for each of them, by its index in the request."""
     waits: list[Wait]
     refusal: tuple[Partition, AppendError | StorageError] | None
-    """Set if the log has refused the next batch."""
+    """Set if the log has refused the first of the other batches."""
 
 
 def produce(
@@ -86,6 +86,7 @@ class Produce:
 
     __slots__ = (
         "_answer",
+        "_appended",
         "_checked",
         "_context",
         "_data",
@@ -119,6 +120,8 @@ class Produce:
         self._request = produce_codec.read_request(data, position, version)
         self._denied = find_denied(context, answer.connection, self._request)
         self._results: list[PartitionResult] = []
+        self._appended: dict[int, tuple[int, int, int]] = {}
+        """See :class:`Unfinished`."""
         self._waits: list[Wait] = []
         self._decompressed_bytes = 0
         self._is_held = False
@@ -129,13 +132,17 @@ class Produce:
 
     def take_over(self, done: Unfinished) -> None:
         """Note what the C extension has appended."""
-        partitions = self._request.partitions
-        for data, numbers in zip(partitions, done.appended, strict=False):
-            self._results.append(PartitionResult(data.topic, data.topic_id, data.partition, 0, *numbers))
+        self._appended, self._waits = done.appended, done.waits
+        self._pass_appended()
         if done.refusal is not None:
             partition, error = done.refusal
-            self._results.append(explain(partition, partitions[len(done.appended)], error))
-        self._waits = done.waits
+            self._results.append(explain(partition, self._request.partitions[len(self._results)], error))
+            self._pass_appended()
+
+    def _pass_appended(self) -> None:
+        while numbers := self._appended.pop(len(self._results), None):
+            data = self._request.partitions[len(self._results)]
+            self._results.append(PartitionResult(data.topic, data.topic_id, data.partition, 0, *numbers))
 
     def advance(self) -> None:
         """Append the remaining batches. A transaction is verified after each pause, because it may have ended."""
@@ -191,7 +198,7 @@ class Produce:
     def _write(self, refused: Refused) -> None:
         """Append the remaining batches, apart from those that the transaction coordinator has ``refused``."""
         context, results, partitions = self._context, self._results, self._request.partitions
-        is_untouched = not (results or refused or self._denied) and self._postponed < 0
+        is_untouched = not (results or refused or self._denied or self._appended) and self._postponed < 0
         if _native is not None and is_untouched and self._request.transactional_id:
             done = _native.append_admitted(context, self._answer.connection, self._data)
             if done is not None:
@@ -210,6 +217,8 @@ class Produce:
                 self._hold()
                 context.batch_work.start(self._continue(target if isinstance(target, Partition) else None))
                 return
+            if self._appended:
+                self._pass_appended()
         self._finish()
         if self._is_held:
             self._answer.let_others_pass()

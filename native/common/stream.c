@@ -1,0 +1,231 @@
+#include "common/stream.h"
+
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <sys/socket.h>
+
+#include "common/pipes.h"
+#include "common/tls.h"
+
+enum { TAKEN_BYTES = 64 << 10, LONG_WRITE_BYTES = 64 << 10 };
+
+/* A mutex alone is not fair: a thread in a long transfer would get it again before the event loop has woken up. */
+static void lock(Stream *stream) {
+    pthread_mutex_lock(&stream->turnstile);
+    pthread_mutex_lock(&stream->lock);
+    pthread_mutex_unlock(&stream->turnstile);
+}
+
+static void unlock(Stream *stream) { pthread_mutex_unlock(&stream->lock); }
+
+/* After a call of OpenSSL without success: whether it only waits for the socket. Otherwise the error is kept. */
+static bool may_retry(Stream *stream) {
+    int error_number = errno, error = openssl.get_error(stream->ssl, 0);
+    if (error == SSL_ERROR_WANT_READ || error == SSL_ERROR_WANT_WRITE) return true;
+    if (error == SSL_ERROR_SYSCALL) stream->error_number = error_number;
+    if (error == SSL_ERROR_SSL) stream->reason = openssl.reason_of(openssl.last_error());
+    /* Many clients leave without an alert. */
+    if (stream->reason && !strcmp(stream->reason, "unexpected eof while reading")) stream->reason = NULL;
+    openssl.clear_errors();
+    return false;
+}
+
+static Then read_records(Stream *stream, uint8_t *buffer, size_t size, size_t *count) {
+    if (stream->has_ended) return PEER_LEFT;
+    openssl.clear_errors();                 /* `SSL_get_error` would report an earlier one. */
+    openssl.set_read_ahead(stream->ssl, 1); /* Otherwise each record costs two system calls. */
+    do {
+        size_t taken;
+        errno = 0;
+        /* A damaged record ends the stream, too. Those before it are authentic. */
+        if (!openssl.read(stream->ssl, buffer + *count, size - *count, &taken))
+            return (stream->has_ended = !may_retry(stream)) ? PEER_LEFT : ALL_READ;
+        if ((*count += taken) == size) return PERHAPS_MORE;
+    } while (openssl.has_pending(stream->ssl));
+    return BETWEEN_RECORDS;
+}
+
+size_t read_stream(Stream *stream, int socket, uint8_t *buffer, size_t size, Then *then) {
+    if (!stream->ssl) {
+        ssize_t count = recv(socket, buffer, size, 0);
+        bool has_left = !count || (count < 0 && errno != EAGAIN);
+        *then = has_left ? PEER_LEFT : count == (ssize_t)size ? PERHAPS_MORE : BETWEEN_RECORDS;
+        return (size_t)Py_MAX(count, 0);
+    }
+    size_t count = 0;
+    lock(stream);
+    *then = read_records(stream, buffer, size, &count);
+    unlock(stream);
+    return count;
+}
+
+ssize_t write_stream(Stream *stream, int socket, const uint8_t *data, size_t size) {
+    if (!stream->ssl) {
+        ssize_t count = send(socket, data, size, 0);
+        return count < 0 && errno == EAGAIN ? 0 : count;
+    }
+    size_t count = 0, taken;
+    lock(stream);
+    openssl.clear_errors();
+    if (!stream->has_failed) {
+        while (count < size && openssl.write(stream->ssl, data + count, size - count, &taken)) count += taken;
+        stream->has_failed = count < size && !may_retry(stream);
+    }
+    bool has_failed = stream->has_failed;
+    unlock(stream);
+    return has_failed ? -1 : (ssize_t)count;
+}
+
+void hold_packets(int socket, int is_held) {
+    (void)socket, (void)is_held;
+#ifdef TCP_CORK
+    setsockopt(socket, IPPROTO_TCP, TCP_CORK, &is_held, sizeof is_held); /* Not every connection is one of TCP. */
+#endif
+}
+
+bool lend_stream(Stream *stream, Direction direction, int wake) {
+    if (!stream->lender) stream->lender = getpid();
+    lock(stream);
+    bool is_free = !stream->is_closed && stream->borrowers[direction] < 0;
+    if (is_free) stream->borrowers[direction] = wake;
+    unlock(stream);
+    return is_free;
+}
+
+void return_stream(Stream *stream, Direction direction) {
+    lock(stream);
+    stream->borrowers[direction] = -1;
+    pthread_cond_signal(&stream->returned);
+    unlock(stream);
+}
+
+/* The methods. Most keep the GIL: the socket does not block, and no thread needs the GIL while it has the lock. */
+
+static PyObject *recall(Stream *stream, PyObject *unused) {
+    (void)unused;
+    stream->is_closed = true;
+    /* The child of a fork has no threads. */
+    if (!stream->lender || stream->lender != getpid()) Py_RETURN_NONE;
+    lock(stream);
+    for (int direction = 0; direction < DIRECTIONS; direction++)
+        if (stream->borrowers[direction] >= 0) wake_reader(stream->borrowers[direction]);
+    while (stream->borrowers[RECEIVING] >= 0 || stream->borrowers[SENDING] >= 0)
+        pthread_cond_wait(&stream->returned, &stream->lock);
+    unlock(stream);
+    Py_RETURN_NONE;
+}
+
+/* Raises the error that has ended the stream. Returns false if there is none. */
+static bool raise_error(Stream *stream, int default_number) {
+    lock(stream);
+    const char *reason = stream->reason;
+    int number = stream->error_number ? stream->error_number : default_number;
+    unlock(stream);
+    if (reason) {
+        PyObject *ssl = PyImport_ImportModule("ssl");
+        PyObject *error = ssl ? PyObject_CallMethod(ssl, "SSLError", "is", SSL_ERROR_SSL, reason) : NULL;
+        /* The errors that `ssl` raises itself have this attribute. */
+        if (error && PyObject_SetAttrString(error, "reason", Py_None) == 0)
+            PyErr_SetObject((PyObject *)Py_TYPE(error), error);
+        Py_XDECREF(error);
+        Py_XDECREF(ssl);
+    } else if ((errno = number)) {
+        PyErr_SetFromErrno(PyExc_OSError);
+    }
+    return reason || number;
+}
+
+static PyObject *fill(Stream *stream, PyObject *args) {
+    Py_buffer buffer;
+    Py_ssize_t awaited;
+    if (!PyArg_ParseTuple(args, "w*n", &buffer, &awaited)) return NULL;
+    Then then;
+    size_t count = read_stream(stream, stream->socket, buffer.buf, (size_t)buffer.len, &then);
+    PyBuffer_Release(&buffer);
+    return then == PEER_LEFT && !count && raise_error(stream, 0) ? NULL : Py_BuildValue("ni", (Py_ssize_t)count, then);
+}
+
+static PyObject *take(Stream *stream, PyObject *unused) {
+    (void)unused;
+    static uint8_t buffer[TAKEN_BYTES]; /* guarded by the GIL */
+    Then then;
+    size_t count = read_stream(stream, stream->socket, buffer, sizeof buffer, &then);
+    if (then == PEER_LEFT && !count && raise_error(stream, 0)) return NULL;
+    return Py_BuildValue("Ni", PyBytes_FromStringAndSize((char *)buffer, (Py_ssize_t)count), then);
+}
+
+static PyObject *send_data(Stream *stream, PyObject *object) {
+    Py_buffer data;
+    if (PyObject_GetBuffer(object, &data, PyBUF_SIMPLE) < 0) return NULL;
+    PyThreadState *thread = data.len < LONG_WRITE_BYTES ? NULL : PyEval_SaveThread();
+    if (data.len > TLS_RECORD_BYTES) hold_packets(stream->socket, true);
+    ssize_t count = write_stream(stream, stream->socket, data.buf, (size_t)data.len);
+    if (data.len > TLS_RECORD_BYTES) hold_packets(stream->socket, false);
+    if (thread) PyEval_RestoreThread(thread);
+    PyBuffer_Release(&data);
+    return count < 0 && raise_error(stream, EPIPE) ? NULL : PyLong_FromSsize_t(count);
+}
+
+static PyObject *has_pending(Stream *stream, PyObject *unused) {
+    (void)unused;
+    lock(stream);
+    bool has_some = stream->ssl && (stream->has_ended || openssl.has_pending(stream->ssl));
+    unlock(stream);
+    return PyBool_FromLong(has_some);
+}
+
+static Stream *new_stream(int socket) {
+    Stream *stream = (Stream *)new_object(&stream_type);
+    if (!stream) return NULL;
+    stream->socket = socket;
+    stream->borrowers[RECEIVING] = stream->borrowers[SENDING] = -1;
+    pthread_mutex_init(&stream->turnstile, NULL);
+    pthread_mutex_init(&stream->lock, NULL);
+    pthread_cond_init(&stream->returned, NULL);
+    return stream;
+}
+
+PyObject *new_tls_stream(PyObject *secured, int socket, void *ssl) {
+    Stream *stream = new_stream(socket);
+    if (!stream) return NULL;
+    openssl.add_reference(stream->ssl = ssl);
+    stream->secured = Py_NewRef(secured);
+    return (PyObject *)stream;
+}
+
+static PyObject *create(PyTypeObject *type, PyObject *args, PyObject *keywords) {
+    (void)type, (void)keywords;
+    int socket;
+    return PyArg_ParseTuple(args, "i", &socket) ? (PyObject *)new_stream(socket) : NULL;
+}
+
+/* No thread has it: a transfer holds a reference. */
+static void destroy(Stream *stream) {
+    if (stream->ssl) openssl.drop_reference(stream->ssl);
+    Py_XDECREF(stream->secured);
+    pthread_mutex_destroy(&stream->turnstile);
+    pthread_mutex_destroy(&stream->lock);
+    pthread_cond_destroy(&stream->returned);
+    Py_TYPE(stream)->tp_free(stream);
+}
+
+static PyMethodDef methods[] = {
+    {"fill", (PyCFunction)fill, METH_VARARGS, "See PythonEngine."},
+    {"take", (PyCFunction)take, METH_NOARGS, "See PythonEngine."},
+    {"send", (PyCFunction)send_data, METH_O, "See PythonEngine."},
+    {"has_pending", (PyCFunction)has_pending, METH_NOARGS, "See PythonEngine."},
+    {"recall", (PyCFunction)recall, METH_NOARGS, "Return when no thread uses the connection. None will again."},
+    {NULL},
+};
+
+PyTypeObject stream_type = {
+    PyVarObject_HEAD_INIT(NULL, 0).tp_name = "corral._native.Stream",
+    .tp_doc = "Stream(socket): a connection without TLS. For one with TLS, see tls_wrap_socket.",
+    .tp_basicsize = sizeof(Stream),
+    .tp_flags = Py_TPFLAGS_DEFAULT,
+    .tp_new = create,
+    .tp_dealloc = (destructor)destroy,
+    .tp_methods = methods,
+};
+
+int add_stream(PyObject *module) { return PyModule_AddType(module, &stream_type); }

@@ -1,0 +1,91 @@
+#include "threads/network_thread.h"
+
+#include <poll.h>
+
+/* After this time the event loop gets a connection back, so a silent or slow client occupies no thread. */
+enum { TRANSFER_MS = 100, NS_PER_MS = 1000000 };
+enum { LAST_TURNS = (4 << 20) / TURN_BYTES }; /* `_TURN_BYTES` in `output.py` */
+
+static void close_duplicate(Transfer *transfer) {
+    if (!transfer->stream->ssl) close(transfer->socket);
+}
+
+/* Returns false if the transfer has ended, and is no longer this thread's. */
+static bool serve(NetworkThread *thread, Transfer *transfer, int64_t now_ns) {
+    const TransferKind *kind = transfer->kind;
+    bool is_recalled = transfer->stream->is_closed || thread->is_stopping;
+    if (transfer->progress == MAY_GO_ON) transfer->progress = kind->advance(transfer);
+    /* As without threads, a connection that closes still sends what its socket takes at once. */
+    for (int turn = 0; is_recalled && transfer->progress == MAY_GO_ON && turn < LAST_TURNS; turn++)
+        transfer->progress = kind->advance(transfer);
+    if (transfer->progress != HAS_ENDED && !is_recalled && now_ns < transfer->deadline_ns) return true;
+    kind->restore_socket(transfer);
+    close_duplicate(transfer);
+    return_stream(transfer->stream, kind->direction);
+    thread->load--;
+    kind->finish(transfer);
+    return false;
+}
+
+static void wait_for_sockets(NetworkThread *thread, Transfer **transfers, int count, int64_t now_ns) {
+    struct pollfd watched[TRANSFERS_MAX + 1];
+    int timeout_ms = count ? TRANSFER_MS : -1;
+    for (int i = 0; i < count; i++) {
+        Transfer *transfer = transfers[i];
+        watched[i] = (struct pollfd){transfer->socket, transfer->kind->direction == SENDING ? POLLOUT : POLLIN};
+        int64_t left_ms = transfer->progress == MAY_GO_ON ? 0 : (transfer->deadline_ns - now_ns) / NS_PER_MS + 1;
+        timeout_ms = (int)Py_MIN(timeout_ms, Py_MAX(left_ms, 0));
+    }
+    watched[count] = (struct pollfd){thread->wake.reading, POLLIN};
+    if (poll(watched, (nfds_t)count + 1, timeout_ms) <= 0) return;
+    for (int i = 0; i < count; i++)
+        if (watched[i].revents) transfers[i]->progress = MAY_GO_ON;
+    if (watched[count].revents) drain_pipe(thread->wake);
+}
+
+static void *work(void *argument) {
+    NetworkThread *thread = argument;
+    Transfer *transfers[TRANSFERS_MAX];
+    for (int count = 0;;) {
+        bool is_last_round = thread->is_stopping;
+        int64_t begun_ns = monotonic_ns();
+        for (Transfer *each = atomic_exchange(&thread->arrived, NULL); each; each = each->next)
+            transfers[count++] = each;
+        int kept = 0;
+        for (int i = 0; i < count; i++)
+            if (serve(thread, transfers[i], begun_ns)) transfers[kept++] = transfers[i];
+        count = kept;
+        int64_t now_ns = monotonic_ns();
+        thread->busy_ns += now_ns - begun_ns;
+        if (is_last_round) return NULL;
+        wait_for_sockets(thread, transfers, count, now_ns);
+    }
+}
+
+bool start_network_thread(NetworkThread *thread) {
+    if (!open_pipe(&thread->wake)) return false;
+    if (start_thread(&thread->thread, "corral-network", work, thread)) return true;
+    close_pipe(thread->wake);
+    return false;
+}
+
+bool add_transfer(NetworkThread *thread, Transfer *transfer, int descriptors_max) {
+    Stream *stream = transfer->stream;
+    if (thread->load >= TRANSFERS_MAX || stream->is_closed) return false;
+    if ((transfer->socket = stream->ssl ? stream->socket : fcntl(stream->socket, F_DUPFD_CLOEXEC, 0)) < 0) return false;
+    if (transfer->socket >= descriptors_max || !lend_stream(stream, transfer->kind->direction, thread->wake.writing)) {
+        close_duplicate(transfer);
+        return false;
+    }
+    transfer->deadline_ns = monotonic_ns() + TRANSFER_MS * NS_PER_MS;
+    thread->load++;
+    if (push_transfer(&thread->arrived, transfer)) wake_reader(thread->wake.writing);
+    return true;
+}
+
+void stop_network_thread(NetworkThread *thread) {
+    thread->is_stopping = true;
+    wake_reader(thread->wake.writing);
+    pthread_join(thread->thread, NULL);
+    close_pipe(thread->wake);
+}

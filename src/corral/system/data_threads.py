@@ -1,0 +1,97 @@
+"""Threads in C that do a busy broker's work per byte: sockets, TLS, checksums, decompression and appends.
+
+The event loop keeps all state and makes all decisions. See ``docs/internals/threads.md`` and ``native/threads/``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import sys
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from corral.system.disk.open_files import descriptor_limit, reserve_size
+from corral.system.native import NATIVE
+
+if TYPE_CHECKING:
+    from corral.system.native import Stream, Threads
+
+_BULK_BYTES: Final = 32 << 10
+"""For fewer bytes, waking a thread takes longer than the work."""
+_BUSY_CORES: Final = 0.15
+"""Threads get work when the process uses this much CPU, until it uses less than half of that."""
+_INT_MAX: Final = 2**31 - 1
+
+
+class ThreadCounts(NamedTuple):
+    """The threads that exist, and what they have done since the start."""
+
+    network_threads: int = 0
+    io_threads: int = 0
+    network_busy_ns: int = 0
+    io_busy_ns: int = 0
+    waited_ns: int = 0
+    """How long the event loop has waited for appends."""
+    received_bytes: int = 0
+    sent_bytes: int = 0
+    validated_batches: int = 0
+    appends: int = 0
+
+
+class DataThreads:
+    """The threads of one broker. Each starts when it is first needed.
+
+    For tests, ``CORRAL_THREADS=always`` hands over all work, however small it is and however few cores there are.
+    """
+
+    def __init__(self, cores: int = 0) -> None:
+        """Neither kind has more threads than there are ``cores``. With one core there are none."""
+        self.native: Threads | None = None
+        """None while there can be no threads."""
+        self.network_max = self.io_max = 0
+        self._is_forced = cores > 0 and os.environ.get("CORRAL_THREADS") == "always"
+        self._cores = max(cores, 4) if self._is_forced else cores
+
+    def start(self, network_max: int, io_max: int) -> None:
+        """Serve the running event loop."""
+        if NATIVE is not None and sys.platform == "linux" and self._cores > 1:
+            self.native = NATIVE.Threads(1, 0.0) if self._is_forced else NATIVE.Threads(_BULK_BYTES, _BUSY_CORES)
+            self._loop = asyncio.get_running_loop()
+            self._loop.add_reader(self.native.fileno(), self._deliver, self.native)
+            self.configure(network_max, io_max)
+
+    def configure(self, network_max: int, io_max: int) -> None:
+        """Change how many threads may work. Those above the limits finish their work, and then sleep."""
+        self.network_max, self.io_max = network_max, io_max
+        if self.native is not None:
+            limit = min(descriptor_limit(), _INT_MAX)
+            self.native.set_limits(min(network_max, self._cores), min(io_max, self._cores), limit - reserve_size(limit))
+
+    def stream_of(self, transport: asyncio.BaseTransport) -> Stream | None:
+        """A connection in the form that threads can borrow, if it has one. Recall it in ``connection_lost``."""
+        if NATIVE is None or self.native is None:
+            return None
+        if transport.get_extra_info("sslcontext") is not None:
+            stream: Stream | None = transport.get_extra_info("stream")
+            return stream
+        connected: socket.socket | None = transport.get_extra_info("socket")
+        return None if connected is None else NATIVE.Stream(connected.fileno())
+
+    def counts(self) -> ThreadCounts:
+        """For metrics."""
+        return ThreadCounts() if self.native is None else ThreadCounts(*self.native.counts())
+
+    def close(self) -> None:
+        """End the threads. The event loop continues their transfers."""
+        if self.native is not None and self.native.fileno() >= 0:
+            self._loop.remove_reader(self.native.fileno())
+            self.native.close()
+            self._deliver(self.native)
+
+    def _deliver(self, native: Threads) -> None:
+        for done, arguments in native.take_finished():
+            try:
+                done(*arguments)
+            except Exception as error:
+                self._loop.call_exception_handler({"message": f"{done!r} has failed", "exception": error})

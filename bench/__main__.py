@@ -127,7 +127,7 @@ def _parser() -> argparse.ArgumentParser:
     add("-t", "--seconds", type=_positive, default=10, help="measured seconds of each load")
     add("--warm-up", type=_positive, default=10, help="seconds of the same load before")
     add("--works", default="", help="only these loads, with commas: see bench/README.md")
-    add("--brokers", default=",".join(brokers.SIDES), help="which of Kafka's brokers to run")
+    add("--brokers", default="corral,kafka-3,kafka-4", help=f"which brokers to run, of {', '.join(brokers.SIDES)}")
     add("--jvm-warm-up", type=int, default=60, help="for messaging and applications: seconds of load for a new JVM")
     add("--churn-seconds", type=_positive, default=1200, help="for churn")
     add("--save", action="store_true", help="merge the figures into bench/results.json and update the pages")

@@ -12,6 +12,7 @@ from typing import TypeVar
 
 from bench.harness.bench import Bench
 from bench.harness.errors import BenchError
+from bench.harness.results import UNTHREADED
 from bench.harness.server import ENVIRONMENT, free_ports
 from bench.harness.sides import REPOSITORY, Corral, java
 from corral.kafka.protocol.errors import ErrorCode
@@ -77,6 +78,13 @@ class CorralBroker(BrokerSide):
         """Nothing."""
 
 
+class UnthreadedBroker(CorralBroker):
+    name = UNTHREADED
+
+    def prepare(self, properties: Path) -> None:
+        properties.write_text(f"{properties.read_text()}num.network.threads=0\n")
+
+
 class ApacheBroker(BrokerSide):
     """Kafka 3.9 with ZooKeeper, or Kafka 4 as a KRaft node with both roles."""
 
@@ -110,6 +118,7 @@ class ApacheBroker(BrokerSide):
 
 SIDES: dict[str, Callable[[], BrokerSide]] = {
     "corral": CorralBroker,
+    "unthreaded": UnthreadedBroker,
     "kafka-3": ApacheBroker,
     "kafka-4": lambda: ApacheBroker(is_kraft=True),
 }

@@ -12,6 +12,7 @@ from bench.harness.sides import REPOSITORY
 
 FILE = REPOSITORY / "bench" / "results.json"
 OURS = "Corral"
+UNTHREADED = "Corral without threads"
 _FULL_ROUNDS, _FULL_SECONDS = 5, 10
 
 
@@ -25,6 +26,11 @@ METRICS = {
     "records_s": Metric("records/s", higher_is_better=True),
     "ops_s": Metric("operations/s", higher_is_better=True),
     "cpu_us": Metric("CPU per record, µs"),
+    "busiest_us": Metric("busiest thread's CPU per record, µs"),
+    "loop_percent": Metric("the event loop's share of the CPU, %"),
+    "gain_8": Metric("prediction: rate on 8 cores over that on one", higher_is_better=True),
+    "gain_16": Metric("prediction: rate on 16 cores over that on one", higher_is_better=True),
+    "generator_percent": Metric("the generator's CPU, % of the broker's"),
     "cpu_us_per_op": Metric("CPU per operation, µs"),
     "p99_ms": Metric("end-to-end p99, ms"),
     "p999_ms": Metric("p99.9, ms"),
@@ -85,7 +91,9 @@ class Result:
 
     def best_rival(self, metric: str) -> str | None:
         """The side other than Corral with the best median."""
-        rivals = {side: median(values) for side, values in self.figures[metric].items() if side != OURS}
+        rivals = {
+            side: median(values) for side, values in self.figures[metric].items() if side not in (OURS, UNTHREADED)
+        }
         return (max if METRICS[metric].higher_is_better else min)(rivals, key=rivals.__getitem__, default=None)
 
     def ratio(self, metric: str) -> str:

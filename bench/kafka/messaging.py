@@ -14,7 +14,8 @@ from bench.harness.errors import BenchError
 from bench.harness.programs import Figures
 from bench.harness.report import Section
 from bench.harness.results import Result
-from bench.kafka import security
+from bench.kafka import encrypted_load, security
+from bench.kafka.thread_times import ThreadTimes
 from bench.kafka.workloads import Case, Workload, cases_named
 
 _SETTINGS = "log.segment.delete.delay.ms=0\n"
@@ -39,7 +40,7 @@ def measure(bench: Bench) -> list[Section]:
     cases, sides = cases_named(bench.works), chosen_sides(bench)
     measured = []
     with ExitStack() as stack:
-        names = {"java", *(case.client for case in cases)} - {"prepared"}
+        names = {"java", *(case.client for case in cases)} - {"prepared", "encrypted"}
         clients = {name: stack.enter_context(running_clients(name)) for name in names}
         runner = Runner(bench, clients)
         for _, group in groupby(sorted(cases, key=setup), key=setup):
@@ -91,7 +92,7 @@ class Runner:
                         figures = self._run(cluster, topic, workload, case.client, case.protocol, seconds)
                     if round_number:
                         result.add(cluster.side.name, figures)
-                        shown = " ".join(f"{name}={value:,.1f}" for name, value in figures.items())
+                        shown = " ".join(f"{name}={value:,.2f}" for name, value in figures.items())
                         say(f"{case.name}, round {round_number}, {cluster.side.name}: {shown}")
         return result
 
@@ -106,14 +107,17 @@ class Runner:
         self, cluster: BrokerCluster, topic: str, workload: Workload, client: str, protocol: str, seconds: float
     ) -> Figures:
         if client == "prepared":
-            return _send_prepared(cluster, topic, workload, int(seconds))
+            return _send_prepared(cluster, topic, workload, protocol, int(seconds))
+        if client == "encrypted":
+            return self._send_encrypted(cluster, topic, workload, seconds)
         properties = self._bench.base / "client.properties"
         servers = ",".join(f"127.0.0.1:{broker.ports[protocol]}" for broker in cluster.brokers.values())
         properties.write_text(f"bootstrap.servers={servers}\n{self._security.client_properties(client, protocol)}")
         options = {"topic": topic, "name": next(self._names), "properties": properties, **asdict(workload)}
         lead_in_ms = _LEAD_IN_MS if workload.rate else _FLAT_OUT_LEAD_IN_MS
         times = {"lead_in_ms": lead_in_ms, "measure_ms": int(seconds * 1000)}
-        run = self._clients[client].run(options | times, cluster.cpu_seconds)
+        threads = ThreadTimes(cluster)
+        run = self._clients[client].run(options | times, threads.cpu_seconds)
         sent = run["sent"]
         arrived = run["received"] / workload.groups if workload.groups else cluster.count_offsets(topic)
         if run["duplicates"] or run["acknowledged"] != sent or arrived != sent:
@@ -123,17 +127,30 @@ class Runner:
         figures = {"cpu_us": run["cpu_s"] * 1e6 / run["records"], "memory_mib": cluster.resident_mib()}
         if not workload.rate:
             figures["records_s"] = run["records"] / run["seconds"]
+            if len(cluster.brokers) == 1:
+                figures |= threads.figures(run["records"])
         # Flat out, the latency is only the length of the producers' queues.
         if workload.rate or workload.transaction:
             figures["p99_ms"] = run["p99_ms"]
         return figures
 
+    def _send_encrypted(self, cluster: BrokerCluster, topic: str, workload: Workload, seconds: float) -> Figures:
+        threads, port = ThreadTimes(cluster), cluster.brokers[1].ports["SSL"]
+        run = encrypted_load.run(port, self._security.client_context(), topic, workload, seconds, threads.cpu_seconds)
+        if cluster.count_offsets(topic) != run["records"]:
+            raise BenchError(f"{cluster.side.name}, {workload.title}: not every record arrived exactly once: {run}")
+        figures = {"records_s": run["records"] / run["seconds"], "cpu_us": run["cpu_s"] * 1e6 / run["records"]}
+        if not cluster.side.is_jvm:
+            figures["generator_percent"] = 100 * run["own_cpu_s"] / run["cpu_s"]
+        return figures | threads.figures(run["records"])
 
-def _send_prepared(cluster: BrokerCluster, topic: str, workload: Workload, seconds: int) -> Figures:
+
+def _send_prepared(cluster: BrokerCluster, topic: str, workload: Workload, protocol: str, seconds: int) -> Figures:
     """One record for each partition in each request, from a program that leaves the machine to the broker."""
     options = ("-c", workload.producers, "-n", workload.partitions, "-k", 1, "-r", 300, "-b", 1, "-w", 0, "-t", seconds)
+    program = "kafkaload-tls" if protocol == "SSL" else "kafkaload"
     before_s = cluster.cpu_seconds()
-    (run,) = programs.run("kafkaload", f"127.0.0.1:{cluster.brokers[1].port}", topic, *options)
+    (run,) = programs.run(program, f"127.0.0.1:{cluster.brokers[1].ports[protocol]}", topic, *options)
     cpu_s, sent = cluster.cpu_seconds() - before_s, run["requests"] * workload.partitions
     if run["errors"] or cluster.count_offsets(topic) != sent:
         raise BenchError(f"{cluster.side.name}, {workload.title}: not every record arrived exactly once: {run}")

@@ -1,5 +1,6 @@
 """The production form of a broker: SASL over TLS, ACLs, and a quota that no load reaches."""
 
+import ssl
 from pathlib import Path
 
 from bench.harness.brokers import Broker, BrokerSide, ask
@@ -14,7 +15,8 @@ from corral.kafka.protocol.messages.configs import (
 from corral.kafka.protocol.messages.security import AclCreation, CreateAclsRequest, CreateAclsResponse
 from corral.system.tls.certificate_authority import CertificateAuthority
 
-LISTENERS = ("SASL_PLAINTEXT", "SASL_SSL")
+_WITH_SASL = ("SASL_PLAINTEXT", "SASL_SSL")
+LISTENERS = (*_WITH_SASL, "SSL")
 PREFIX = "bench-"
 """The ACLs allow the topics, groups and transactional ids that begin with this."""
 
@@ -47,7 +49,10 @@ class Security:
             "security.inter.broker.protocol=SASL_SSL\n"
             f"ssl.keystore.type=PEM\nssl.keystore.location={self._key_store}\n"
             f"ssl.truststore.type=PEM\nssl.truststore.location={self._trust_store}\n"
-        ) + "".join(f"listener.name.{name.lower()}.plain.sasl.jaas.config={users}\n" for name in LISTENERS)
+        ) + "".join(f"listener.name.{name.lower()}.plain.sasl.jaas.config={users}\n" for name in _WITH_SASL)
+
+    def client_context(self) -> ssl.SSLContext:
+        return ssl.create_default_context(cafile=self._trust_store)
 
     def client_properties(self, client: str, protocol: str) -> str:
         """For the Java client or for librdkafka."""

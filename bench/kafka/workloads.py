@@ -32,6 +32,11 @@ WORKLOADS = {
     "commit": Workload("3 groups with `commitSync`, 2,000 records/s", 12, 2000, groups=3, commit_sync=True),
     "transactions": Workload("4 producers, transactions of 100 records", 12, producers=4, transaction=100),
     "flat-out": Workload("100 partitions, flat out", 100),
+    "zstd": Workload("24 partitions, zstd, flat out", 24, compression="zstd"),
+    "three-groups": Workload("24 partitions, 3 groups, flat out", 24, groups=3),
+    "encrypted": Workload(
+        "8 connections, 24 partitions, zstd, encrypted beforehand", 24, producers=8, groups=0, compression="zstd"
+    ),
     "thirty": Workload("30 producers, 6 partitions per request", 6, producers=30, groups=0, one_per_partition=True),
     "p1000": Workload("1,000 partitions, 10,000 records/s", 1000, 10_000),
     "c1000": Workload("1,000 producers, 2,000 records/s", 12, 2000, producers=1000),
@@ -40,6 +45,7 @@ _VARIANTS = {
     "cluster": "three brokers",
     "rdkafka": "librdkafka",
     "prepared": "prepared requests instead of a client",
+    "tls": "TLS",
     "acl": "ACLs and quota",
     "production": "SASL_SSL, ACLs and quota",
 }
@@ -57,12 +63,14 @@ class Case:
         workload, *variants = name.split("+")
         if workload not in WORKLOADS or not set(variants) <= _VARIANTS.keys():
             raise BenchError(f"no such load: {name}; take one of {', '.join(WORKLOADS)}, and +{', +'.join(_VARIANTS)}")
-        if {"acl", "production"} <= set(variants):
-            raise BenchError(f"{name}: +production includes +acl")
+        if len({"acl", "tls", "production"} & set(variants)) > 1:
+            raise BenchError(f"{name}: +production includes +acl and +tls; take one of the three")
+        if workload == "encrypted" and variants:
+            raise BenchError(f"{name}: this load has no variants")
         if "rdkafka" in variants and not (WORKLOADS[workload].rate or WORKLOADS[workload].transaction):
             raise BenchError(f"{name}: librdkafka runs only the fixed rates and the transactions")
-        if "prepared" in variants and name != "thirty+prepared":
-            raise BenchError(f"{name}: the only load with prepared requests is thirty+prepared")
+        if "prepared" in variants and name.removesuffix("+tls") != "thirty+prepared":
+            raise BenchError(f"{name}: the only load with prepared requests is thirty+prepared, also with +tls")
         return cls(workload, tuple(variant for variant in _VARIANTS if variant in variants))
 
     @property
@@ -79,6 +87,8 @@ class Case:
 
     @property
     def client(self) -> str:
+        if self.workload_name == "encrypted":
+            return "encrypted"
         return next((client for client in ("rdkafka", "prepared") if client in self.variants), "java")
 
     @property
@@ -89,6 +99,8 @@ class Case:
     def protocol(self) -> str:
         if "production" in self.variants:
             return "SASL_SSL"
+        if "tls" in self.variants or self.client == "encrypted":
+            return "SSL"
         return "SASL_PLAINTEXT" if "acl" in self.variants else "PLAINTEXT"
 
 
@@ -99,9 +111,10 @@ OTHERS = (
     *(f"{name}+production" for name in ("p12", "lz4", "groups", "commit", "transactions", "flat-out", "thirty")),
     *("p100+rdkafka+production", "transactions+cluster", "flat-out+cluster", "p100+cluster+production"),
 )
+CORES = ("flat-out", "flat-out+tls", "zstd", "three-groups+tls", "encrypted", "thirty+tls", "thirty+prepared+tls")
 
 
 def cases_named(names: tuple[str, ...]) -> list[Case]:
-    """The cases of ``--works``, where ``headline`` and ``others`` stand for several. Without names: all of both."""
-    sets = {"headline": HEADLINE, "others": OTHERS}
-    return [Case.named(member) for name in names or sets for member in sets.get(name, (name,))]
+    """The cases of ``--works``, where ``headline``, ``others`` and ``cores`` stand for several. Without names: all."""
+    sets = {"headline": HEADLINE, "others": OTHERS, "cores": CORES}
+    return list(dict.fromkeys(Case.named(member) for name in names or sets for member in sets.get(name, (name,))))

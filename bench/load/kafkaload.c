@@ -14,6 +14,7 @@
  *   ops=… mb_s=… p999_us=… errors=… requests=…     (mb: 10^6 bytes; requests: measured or not)
  */
 #define _GNU_SOURCE
+#include "secured.h"
 #include "zkwire.h"
 
 enum { PRODUCE = 0, PRODUCE_VERSION = 8, BATCH_HEADER = 61, CRC_START = 21, IN_FLIGHT_MAX = 64 };
@@ -150,6 +151,7 @@ static void start(Connection *connection, int poller, const struct sockaddr_in *
     int on = 1, fd = connection->fd = socket(AF_INET, SOCK_STREAM, 0);
     if (fd < 0 || connect(fd, (const struct sockaddr *)address, sizeof *address)) fail("connect");
     setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+    secure(fd);
     if (epoll_ctl(poller, EPOLL_CTL_ADD, fd, &(struct epoll_event){EPOLLIN, {.ptr = connection}})) fail("epoll_ctl");
 }
 

@@ -72,6 +72,6 @@ def test_loads_are_selected_by_name():
     assert (case.name, case.brokers, case.protocol, case.client) == ("p100+cluster+production", 3, "SASL_SSL", "java")
     names = [case.name for case in cases_named(())]
     assert len(set(names)) == len(names) > 20
-    for wrong in ("p7", "p100+tls", "flat-out+rdkafka"):
+    for wrong in ("p7", "p100+ssl", "flat-out+rdkafka"):
         with pytest.raises(BenchError):
             cases_named((wrong,))

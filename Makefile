@@ -19,7 +19,7 @@ export PYTHONDONTWRITEBYTECODE =
 # The first seed for `make soak`, different each time.
 SEED ?= $(shell date +%s)
 
-.PHONY: run demo test without-c check sanitize slow control soak coverage endure bench wheels clean
+.PHONY: run demo test without-c check sanitize sanitize-threads slow control soak coverage endure bench wheels clean
 
 run: $(INSTALLED)
 	@$(BIN)/corral broker --free-ports --console-port 8090 --registry-port 8081 --data-dir $(DATA) $(if $(PORT),--zookeeper-port $(PORT)) || { status=$$?; \
@@ -44,6 +44,9 @@ check: $(READY)
 
 sanitize: $(READY)
 	tools/sanitize.sh --numprocesses $(WORKERS) $(ARGS)
+
+sanitize-threads: $(READY)
+	tools/sanitize.sh --threads $(ARGS)
 
 # The tests of a file go to one process, because they share servers and browsers.
 slow: $(READY)

@@ -1,4 +1,4 @@
-"""Seeded traffic on three brokers, with the C extension and without it: responses, files and state are the same."""
+"""Seeded traffic on three brokers, in C, in C with threads, and in Python: responses, files and state are the same."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from corral.kafka.security.acls import Entry, Operation, Pattern, Permission, Re
 from corral.kafka.server.fetch.reader import FetchReader
 from corral.kafka.server.produce.handler import Produce
 from tests.support.kafka.batch_requests import outcomes, request_of
-from tests.support.kafka.data_path import Client, Server, frame_of, in_python
+from tests.support.kafka.data_path import Client, Server, frame_of, in_python, in_threads
 from tests.support.kafka.mutated_batches import mutated_batch
 from tests.support.kafka.native_appends import state_of
 from tests.support.kafka.record_batches import batch, marker
@@ -325,6 +325,11 @@ def test_both_paths_do_the_same(tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
     assert calls["_store"] > 300
     if seed == 0:
         assert all(left_to_python[name] < calls[name] / 2 for name in calls), (left_to_python, calls)
+    with in_threads() as threads:
+        threaded = Scenario(tmp_path / "threads", seed).run(270 if seed == 0 else 130)
+    for one, other in zip(threaded, reference, strict=True):
+        assert one == other
+    assert threads.counts().appends > 100 or "flush_messages" in LOG_CONFIGS[seed]
 
 
 @pytest.mark.parametrize("seed", [0, 3])
@@ -332,13 +337,17 @@ def test_both_paths_follow_changes_of_the_logs(tmp_path: Path, seed: int) -> Non
     compiled = Scenario(tmp_path / "compiled", seed).run(130, disturbs_logs=True)
     with in_python():
         reference = Scenario(tmp_path / "python", seed).run(130, disturbs_logs=True)
-    for one, other in zip(compiled, reference, strict=True):
-        assert one == other
+    with in_threads():
+        threaded = Scenario(tmp_path / "threads", seed).run(130, disturbs_logs=True)
+    for one, other, expected in zip(compiled, threaded, reference, strict=True):
+        assert one == other == expected
 
 
-def test_no_reference_is_leaked(tmp_path: Path) -> None:
+@pytest.mark.parametrize("path", [nullcontext, pytest.param(in_threads, marks=pytest.mark.slow)])
+def test_no_reference_is_leaked(tmp_path: Path, path: Any) -> None:
     def run(name: str) -> tuple[int, int]:
-        Scenario(tmp_path / name, 0).run(110)
+        with path():
+            Scenario(tmp_path / name, 0).run(110)
         (sys._clear_internal_caches if sys.version_info >= (3, 13) else sys._clear_type_cache)()
         gc.collect()
         return sys.getallocatedblocks(), sys.getrefcount(None) + sys.getrefcount(True) + sys.getrefcount(0)
@@ -352,7 +361,7 @@ def test_no_reference_is_leaked(tmp_path: Path) -> None:
     pytest.fail(f"blocks and references after each run: {counts}")
 
 
-@pytest.fixture(params=[nullcontext, in_python], ids=["compiled", "python"])
+@pytest.fixture(params=[nullcontext, in_threads, in_python], ids=["compiled", "threads", "python"])
 def client(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Client]:
     """Of a broker with three partitions, each of which has had two batches written and read."""
     with request.param():

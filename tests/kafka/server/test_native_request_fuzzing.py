@@ -22,7 +22,7 @@ from corral.kafka.records.compression import Codec, decompress
 from corral.kafka.replication import fetch_messages
 from corral.kafka.server.fetch import codec as fetch_codec
 from corral.kafka.server.produce import codec as produce_codec
-from tests.support.kafka.data_path import Client, Server, frame_of, in_python
+from tests.support.kafka.data_path import Client, Server, frame_of, in_python, in_threads
 from tests.support.kafka.mutated_batches import mutated_batch
 from tests.support.kafka.native_appends import append_all, state_of
 from tests.support.kafka.record_batches import batch, from_producer
@@ -160,6 +160,8 @@ def test_c_and_python_agree_on_damaged_requests(tmp_path: Path) -> None:
         compiled = serve(tmp_path / f"compiled{seed}", frames)
         with in_python():
             assert serve(tmp_path / f"python{seed}", frames) == compiled, seed
+        with in_threads():
+            assert serve(tmp_path / f"threads{seed}", frames) == compiled, seed
         assert sum(bool(responses) for responses, _ in compiled[: len(frames)]) > 400
 
 
@@ -207,6 +209,8 @@ def test_c_and_python_agree_on_damaged_responses(tmp_path: Path) -> None:
         compiled = follow(tmp_path / f"compiled{seed}", seed)
         with in_python():
             assert follow(tmp_path / f"python{seed}", seed) == compiled, seed
+        with in_threads():
+            assert follow(tmp_path / f"threads{seed}", seed) == compiled, seed
 
 
 @pytest.mark.parametrize("codec", list(Codec)[1:])

@@ -29,12 +29,14 @@ from corral.kafka.server.produce import handler as produce_handler
 from corral.kafka.server.produce import native as produce
 from corral.kafka.server.produce.transaction_admission import TransactionAdmission
 from corral.kafka.server.requests.dispatch import Dispatcher
-from tests.support.kafka.replica_cluster import Requester
+from tests.support.kafka.replica_cluster import Links, Requester
+from tests.support.kafka.threads import eager_threads, inspect
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from corral.kafka.protocol.schema import Message
+    from corral.system.data_threads import DataThreads
     from tests.support.kafka.replica_cluster import Broker
 
 
@@ -64,6 +66,15 @@ def in_python() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         use_python(patch)
         yield
+
+
+@contextmanager
+def in_threads() -> Iterator[DataThreads]:
+    """Threads validate and append all batches. Each call waits for them, so a run can be compared with another."""
+    with eager_threads() as threads, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Client, "threads", threads)
+        patch.setattr(Links, "threads", threads)
+        yield threads
 
 
 def frame_of(request: Message, version: int, correlation_id: int = 0, client_id: bytes = b"c") -> bytes:
@@ -150,6 +161,7 @@ class Client:
     """One connection. It is also the transport and the output of the broker's side."""
 
     is_blocked = False
+    threads: DataThreads | None = None
 
     def __init__(self, server: Server, principal: str = "User:alice") -> None:
         self.server = server
@@ -161,6 +173,7 @@ class Client:
             close=lose, pause_reading=partial(self._pause, True), resume_reading=partial(self._pause, False)
         )
         self.connection._output = self
+        self.connection._threads = self.threads and self.threads.native
         self._unsent = b""
         self._received = b""
         self._is_paused = False
@@ -175,7 +188,14 @@ class Client:
             buffer = self.connection.get_buffer(-1)
             size = min(len(buffer), len(self._unsent))
             buffer[:size], self._unsent = self._unsent[:size], self._unsent[size:]
+            self.connection._inspections = self.threads and self._inspect(size)
             self.connection.buffer_updated(size)
+            self.connection._inspections = None
+
+    def _inspect(self, size: int) -> object:
+        if self.connection._own is None:
+            return inspect(self.threads, self.server.buffers.shared, 0, size)
+        return inspect(self.threads, self.connection._own, self.connection._start, self.connection._end + size)
 
     def responses(self) -> list[bytes]:
         """The new responses, without their size."""

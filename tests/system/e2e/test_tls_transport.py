@@ -22,8 +22,8 @@ import uvloop
 from corral.system.net.dialing import connect
 from corral.system.tls import engine as tls_engine
 from corral.system.tls.handshakes import Handshakes
-from corral.system.tls.transport import TlsTransport, shake_hands
-from tests.support.certificates import client_context, write_pem
+from corral.system.tls.transport import TlsTransport, connect_secured, shake_hands
+from tests.support.certificates import client_context, stranger, write_pem, write_trust
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine
@@ -147,6 +147,14 @@ def test_everything_arrives_in_order(
     run(test())
 
 
+@pytest.mark.parametrize("library", ["AWS-LC 1.55.0", "OpenSSL 1.1.1 (compatible; BoringSSL)", "LibreSSL 4.1.0"])
+def test_a_fork_of_openssl_is_left_to_python(tmp_path: Path, monkeypatch, library: str) -> None:
+    monkeypatch.setattr(ssl, "OPENSSL_VERSION", library)
+    monkeypatch.setattr(tls_engine, "_native", object())
+    with socket.socket() as unconnected:
+        tls_engine.wrap_socket(unconnected, client_context(tmp_path), "localhost").socket.close()
+
+
 @pytest.mark.parametrize("size", [1, len(LARGE)])
 def test_a_protocol_may_write_and_close_when_it_is_resumed(run, tmp_path: Path, caplog, size: int) -> None:
     class Closing(Echo):
@@ -166,6 +174,56 @@ def test_a_protocol_may_write_and_close_when_it_is_resumed(run, tmp_path: Path, 
 
     run(test())
     assert not [each for each in caplog.records if each.exc_info]
+
+
+@pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
+def test_a_client_checks_the_server_and_learns_why_it_is_refused(run, tmp_path: Path, version: ssl.TLSVersion) -> None:
+    own = write_pem(tmp_path / "own.pem", "CN=server")
+    server = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=write_trust(tmp_path / "trust.pem"))
+    server.load_cert_chain(own)
+    server.verify_mode, server.maximum_version = ssl.CERT_REQUIRED, version
+
+    class Waiting(asyncio.Protocol):
+        def __init__(self) -> None:
+            self.lost = asyncio.get_running_loop().create_future()
+
+        def connection_lost(self, exc: Exception | None) -> None:
+            self.lost.set_result(exc)
+
+    async def serve(port: socket.socket) -> None:
+        accepted, _ = await asyncio.get_running_loop().sock_accept(port)
+        with suppress(OSError):
+            (await shake_hands(accepted, server, 30)).socket.close()
+
+    async def attempt(context: ssl.SSLContext, name: str) -> Exception | None:
+        with socket.create_server(("127.0.0.1", 0)) as port:
+            port.setblocking(False)
+            serving = asyncio.create_task(serve(port))
+            try:
+                return await (await connect_secured(Waiting, *port.getsockname(), context, name))[1].lost
+            except ssl.SSLError as error:
+                return error
+            finally:
+                await serving
+
+    async def test() -> None:
+        known = client_context(tmp_path, own)
+        distrusting = ssl.create_default_context(cafile=write_trust(tmp_path / "other.pem", stranger()))
+        assert await attempt(known, "localhost") is None
+        assert "mismatch" in str(await attempt(known, "other.example"))
+        assert isinstance(await attempt(distrusting, "localhost"), ssl.SSLCertVerificationError)
+        refusal = await attempt(client_context(tmp_path), "localhost")
+        assert isinstance(refusal, ssl.SSLError)
+        assert "alert" in str(refusal)
+        known.check_hostname = False
+        assert await attempt(known, "other.example") is None
+        with socket.socket() as deaf:
+            deaf.bind(("127.0.0.1", 0))
+            with pytest.raises(ConnectionRefusedError):
+                await connect_secured(Waiting, *deaf.getsockname(), known, "localhost")
+
+    run(test())
+    gc.collect()
 
 
 class Pausing(BufferedEcho):

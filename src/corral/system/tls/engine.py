@@ -46,7 +46,10 @@ def wrap_socket(connected: socket.socket, context: ssl.SSLContext, server_name: 
         server_hostname=server_name,
         do_handshake_on_connect=False,
     )
-    return Secured(wrap(), None) if _native is None else Secured(*_native.tls_wrap_socket(wrap))
+    # Forks such as AWS-LC have functions of the same names with other parameters. Some say "OpenSSL (compatible; ...)".
+    if _native is None or not ssl.OPENSSL_VERSION.startswith("OpenSSL ") or "compatible" in ssl.OPENSSL_VERSION:
+        return Secured(wrap(), None)
+    return Secured(*_native.tls_wrap_socket(wrap))
 
 
 class PythonEngine:

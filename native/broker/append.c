@@ -206,7 +206,7 @@ static void write_planned(void *group, int index) {
         assign_header(batch);
     else if (!are_intact(batch->data, batch->data + batch->size, append->trusts_headers))
         return;
-    append->is_written = pwrite(append->descriptor, batch->data, (size_t)batch->size, append->position) == batch->size;
+    append->is_written = write_at_end(append->descriptor, batch->data, batch->size, append->position);
     if (append->is_of_leader && !append->is_written) memcpy(batch->data, sent_header, BATCH_HEADER_BYTES);
 }
 

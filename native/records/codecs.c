@@ -111,6 +111,8 @@ static bool is_usual_zstd(const uint8_t *data, Py_ssize_t size) {
 static Py_ssize_t expand_zstd(Workspace *workspace, const uint8_t *data, Py_ssize_t size, Py_ssize_t capacity) {
     if (!zstd.is_loaded || !is_usual_zstd(data, size)) return -1;
     if (!workspace->zstd_context && !(workspace->zstd_context = zstd.create())) return -1;
+    /* Consumers keep only the window. In a longer frame, a match that reaches beyond it would go unnoticed here. */
+    if (!(data[4] & ZSTD_SINGLE_SEGMENT)) capacity = Py_MIN(capacity, (Py_ssize_t)1024 << (data[5] >> 3));
     size_t count = zstd.decompress(workspace->zstd_context, workspace->records, (size_t)capacity, data, (size_t)size);
     return zstd.is_error(count) ? -1 : (Py_ssize_t)count;
 }

@@ -56,6 +56,7 @@ static NetworkThread *choose_thread(DataThreads *threads) {
 }
 
 static void free_transfer(Transfer *transfer) {
+    transfer->threads->lent--;
     transfer->kind->release(transfer);
     Py_DECREF(transfer->stream);
     Py_DECREF(transfer->done);
@@ -66,7 +67,9 @@ bool start_transfer(DataThreads *threads, Transfer *transfer, Stream *stream, Py
     transfer->threads = threads;
     transfer->stream = (Stream *)Py_NewRef(stream);
     transfer->done = Py_NewRef(done);
-    NetworkThread *thread = is_usable(threads) ? choose_thread(threads) : NULL;
+    /* Receiving is faster than handling. What an overloaded broker cannot handle yet has to stay in the sockets. */
+    bool has_room = ++threads->lent <= threads->network_limit * TRANSFERS_MAX;
+    NetworkThread *thread = has_room && is_usable(threads) ? choose_thread(threads) : NULL;
     if (thread && add_transfer(thread, transfer, threads->descriptors_max)) return true;
     free_transfer(transfer);
     return false;

@@ -14,6 +14,7 @@ struct DataThreads {
     /* Only for the event loop: */
     NetworkThread network[THREADS_MAX];
     int network_limit, network_started, last_chosen, descriptors_max;
+    int lent;       /* transfers, also those that wait for an I/O thread or for the event loop */
     unsigned forks; /* when it was created */
     bool is_closed, is_busy;
     double busy_cores;

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+import resource
 import socket
 import subprocess
 import sys
@@ -13,9 +14,11 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import ProduceResponse
-from corral.kafka.records.compression import Codec, compress
+from corral.kafka.protocol.primitives import ProtocolError
+from corral.kafka.records.compression import Codec, compress, decompress
 from corral.system import host
 from corral.system.data_threads import DataThreads
 from corral.system.native import NATIVE
@@ -55,6 +58,32 @@ def damaged_compression(rng: random.Random) -> bytes:
     body = bytearray(compress(codec, b"".join(records)))
     body[rng.randrange(rng.choice((12, len(body))))] ^= 1 << rng.randrange(8)
     return packed(*records, codec=codec, body=bytes(body) + rng.choice((b"", b"", b"", b"\0")))
+
+
+def zstd_beyond_its_limits() -> list[bytes]:
+    """Frames that can be decoded in one piece, but not as a stream: a block too large, a match beyond the window."""
+    rng, magic = random.Random(0), b"\x28\xb5\x2f\xfd"
+    # 4096 literals, and one sequence that repeats the last of them (RFC 8878, 3.1.1.3).
+    one = record(0, value=bytes(135_000))
+    sequence = bytes((1, 0x54, 31, 0, 52)) + (1 << 28 | (len(one) - 4096 - 65_539) << 12).to_bytes(4, "little")
+    block = (4096 << 4 | 12).to_bytes(3, "little") + one[:4096] + sequence
+    body = magic + bytes((0, 21 - 10 << 3)) + (len(block) << 3 | 5).to_bytes(3, "little") + block
+    large_block = packed(one, codec=Codec.ZSTD, body=body)
+    one = record(0, value=rng.randbytes(300_000).hex().encode() * 2)
+    body = compress(Codec.ZSTD, one, 9)
+    header_bytes = {0x00: 6, 0x80: 10, 0xA0: 9}[body[4]]
+    return [large_block, packed(one, codec=Codec.ZSTD, body=magic + bytes((0, 17 - 10 << 3)) + body[header_bytes:])]
+
+
+@pytest.mark.parametrize("index", range(2))
+def test_zstd_that_consumers_cannot_read_is_not_found_valid(index: int) -> None:
+    odd = zstd_beyond_its_limits()[index]
+    frame = memoryview(bytearray(frame_of(request_of(odd), 9)))
+    with eager_threads() as threads:
+        assert inspect(threads, frame, 0, len(frame))
+    with pytest.raises(ProtocolError):
+        decompress(Codec.ZSTD, odd[61:])
+    assert not threads.counts().validated_batches
 
 
 def test_threads_admit_what_python_admits(tmp_path: Path) -> None:
@@ -126,6 +155,23 @@ def test_a_write_that_fails_in_a_thread_fails_only_its_partition(
     assert threads.counts().appends >= 3 * PARTITIONS
 
 
+def test_a_short_write_that_is_not_repeated_leaves_nothing_behind(tmp_path: Path, monkeypatch) -> None:
+    with in_threads():
+        cluster, client = start(tmp_path, 1)
+        produce(client, batch(b"old"), batch(b"old"))
+        segment = cluster.brokers[1].partition(index=1).log.active_segment
+        monkeypatch.setattr(PartitionLog, "is_disk_full", True)
+        limits = resource.getrlimit(resource.RLIMIT_FSIZE)
+        resource.setrlimit(resource.RLIMIT_FSIZE, (40_000, limits[1]))
+        try:
+            results = produce(client, *[batch(bytes(40_000))] * 2)
+        finally:
+            resource.setrlimit(resource.RLIMIT_FSIZE, limits)
+        with closing(cluster):
+            assert results == [(ErrorCode.KAFKA_STORAGE_ERROR, -1)] * 2
+            assert segment.file().path.stat().st_size == segment.size
+
+
 def test_a_partition_that_a_request_names_twice_keeps_its_order(tmp_path: Path) -> None:
     with in_threads():
         cluster, client = start(tmp_path, 1)
@@ -154,6 +200,22 @@ def test_a_peer_that_reads_nothing_keeps_no_thread(ending: str) -> None:
         parts, offset, unsent, _ = threads.native.take_finished()[0][1] if ending == "close" else next_result(threads)
         assert parts == 1
         assert reading.read() + unsent + data[offset:] == data
+
+
+def test_transfers_that_wait_for_the_loop_count_against_the_limit() -> None:
+    def lend() -> bool:
+        stream = NATIVE.Stream(ours.fileno())
+        is_taken = threads.native.receive(stream, bytearray(9), 0, 0, 9, False, None)
+        stream.recall()
+        return is_taken
+
+    ours, theirs = socket.socketpair()
+    theirs.close()
+    with eager_threads() as threads, ours:
+        threads.configure(1, 1)
+        assert sum(lend() for _ in range(70)) == 64
+        threads.native.take_finished()
+        assert lend()
 
 
 def test_threads_get_no_work_that_is_small_or_of_a_quiet_process() -> None:

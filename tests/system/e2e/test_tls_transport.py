@@ -358,6 +358,29 @@ def test_the_end_of_an_answer_does_not_wait_for_an_acknowledgement(tmp_path: Pat
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("has_extension", [True, False])
+def test_a_write_goes_on_after_the_socket_has_taken_megabytes(tmp_path: Path, monkeypatch, has_extension: bool) -> None:
+    if not has_extension:
+        monkeypatch.setattr(tls_engine, "_native", None)
+
+    async def test(one: socket.socket, accepted: socket.socket) -> None:
+        context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+        context.load_cert_chain(write_pem(tmp_path / "server.pem", "CN=server"))
+        accepted.setblocking(False)
+        greeting = asyncio.to_thread(client_context(tmp_path).wrap_socket, one, server_hostname="localhost")
+        client, secured = await asyncio.gather(greeting, shake_hands(accepted, context, 30))
+        served, data = Echo(), LARGE * 3
+        TlsTransport(secured, served, 60).write(data)
+        with client:
+            is_whole = await asyncio.to_thread(receive, client, len(data)) == data
+        await asyncio.wait_for(served.lost.wait(), 30)
+        assert is_whole
+
+    # TCP has larger buffers than a pair of sockets.
+    with socket.create_server(("127.0.0.1", 0)) as port, socket.create_connection(port.getsockname()) as one:
+        uvloop.run(test(one, port.accept()[0]))
+
+
 def test_a_reset_before_the_handshake_leaves_no_socket_open() -> None:
     """One that is left to the garbage collector gives a warning, which fails the test."""
     with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()) as client:

@@ -96,7 +96,7 @@ class PythonEngine:
 
     # Twin in C: send_data in native/common/stream.c
     def send(self, data: bytes | bytearray | memoryview) -> int:
-        """Returns how many bytes the socket has taken. The next call must begin with the others."""
+        """Returns how many bytes are done. The next call must have all the others: some may be sent already."""
         view, count = memoryview(data), 0
         is_long = len(view) > _RECORD_BYTES
         if is_long:

@@ -342,7 +342,8 @@ class TlsTransport(asyncio.Transport):
         try:
             while queue:
                 part = queue[0]
-                count = self._engine.send(part[:_TURN_BYTES])
+                # All of it: OpenSSL may have sent megabytes without reporting them, and refuses a shorter retry.
+                count = self._engine.send(part)
                 self._queued -= count
                 turn += count
                 if count < len(part):

@@ -1,5 +1,6 @@
 """The brokers that are compared: each a child process with the same properties."""
 
+import os
 import socket
 import subprocess
 import sys
@@ -85,6 +86,17 @@ class UnthreadedBroker(CorralBroker):
         properties.write_text(f"{properties.read_text()}num.network.threads=0\n")
 
 
+class BaselineBroker(CorralBroker):
+    """Another installation of Corral, such as the last release."""
+
+    name = "Corral, baseline"
+
+    def command(self, properties: Path) -> list[str]:
+        if not (python := os.environ.get("BASELINE_PYTHON")):
+            raise BenchError("set BASELINE_PYTHON to the Python of the other installation")
+        return [python, *super().command(properties)[1:]]
+
+
 class ApacheBroker(BrokerSide):
     """Kafka 3.9 with ZooKeeper, or Kafka 4 as a KRaft node with both roles."""
 
@@ -119,6 +131,7 @@ class ApacheBroker(BrokerSide):
 SIDES: dict[str, Callable[[], BrokerSide]] = {
     "corral": CorralBroker,
     "unthreaded": UnthreadedBroker,
+    "baseline": BaselineBroker,
     "kafka-3": ApacheBroker,
     "kafka-4": lambda: ApacheBroker(is_kraft=True),
 }

@@ -16,7 +16,7 @@ from bench.harness.report import Section
 from bench.harness.results import Result
 from bench.kafka import encrypted_load, security
 from bench.kafka.thread_times import ThreadTimes
-from bench.kafka.workloads import Case, Workload, cases_named
+from bench.kafka.workloads import CORES, Case, Workload, cases_named
 
 _SETTINGS = "log.segment.delete.delay.ms=0\n"
 """So that the files of a deleted topic are not removed during a later round."""
@@ -78,7 +78,8 @@ class Runner:
     def compare(self, case: Case, clusters: list[BrokerCluster]) -> Result:
         """The sides take turns. Round 0 is not measured: it warms up the JVMs, also that of the clients."""
         bench, workload = self._bench, case.workload
-        result = Result("messaging", case.name, case.title, bench.measure_s)
+        table = "baseline" if "baseline" in bench.brokers else "cores" if case.name in CORES else "messaging"
+        result = Result(table, case.name, case.title, bench.measure_s)
         with ExitStack() as stack:
             topics = [stack.enter_context(self._topic(cluster, workload)) for cluster in clusters]
             for round_number in range(bench.rounds + 1):

@@ -72,13 +72,45 @@ FOR_PRODUCTS static uint32_t by_products(uint32_t crc, const uint8_t *data, size
     return (uint32_t)_mm_extract_epi32(_mm_xor_si128(a, _mm_clmulepi64_si128(b, polynomial, 0x00)), 1);
 }
 
+/* The instruction takes three cycles, but a new one can begin in each. So three lanes are computed side by side. */
+enum { LANE_BYTES = 512 };
+
+/* What each byte of a CRC-32C becomes after a lane of zeros. A CRC is linear, so the lanes can then be added. */
+static uint32_t after_lane[4][256];
+
+static void fill_after_lane(void) {
+    static const uint8_t zeros[LANE_BYTES];
+    for (int byte = 0; byte < 4; byte++)
+        for (uint32_t bit = 1; bit < 256; bit *= 2) {
+            uint32_t crc = by_tables(for_crc32c, bit << 8 * byte, zeros, LANE_BYTES);
+            for (uint32_t lower = 0; lower < bit; lower++)
+                after_lane[byte][bit | lower] = crc ^ after_lane[byte][lower];
+        }
+}
+
+static inline uint64_t skip_lane(uint64_t crc) {
+    return after_lane[0][crc & 0xFF] ^ after_lane[1][crc >> 8 & 0xFF] ^ after_lane[2][crc >> 16 & 0xFF] ^
+           after_lane[3][crc >> 24];
+}
+
+static inline uint64_t word_at(const uint8_t *data) {
+    uint64_t word;
+    memcpy(&word, data, sizeof word);
+    return word;
+}
+
 __attribute__((target("sse4.2"))) static uint32_t by_instruction(uint32_t crc, const uint8_t *data, size_t size) {
     uint64_t value = crc;
-    for (; size >= 8; data += 8, size -= 8) {
-        uint64_t word;
-        memcpy(&word, data, 8);
-        value = _mm_crc32_u64(value, word);
+    for (; size >= 3 * LANE_BYTES; data += 3 * LANE_BYTES, size -= 3 * LANE_BYTES) {
+        uint64_t second = 0, third = 0;
+        for (const uint8_t *at = data; at < data + LANE_BYTES; at += 8) {
+            value = _mm_crc32_u64(value, word_at(at));
+            second = _mm_crc32_u64(second, word_at(at + LANE_BYTES));
+            third = _mm_crc32_u64(third, word_at(at + 2 * LANE_BYTES));
+        }
+        value = skip_lane(skip_lane(value) ^ second) ^ third;
     }
+    for (; size >= 8; data += 8, size -= 8) value = _mm_crc32_u64(value, word_at(data));
     crc = (uint32_t)value;
     while (size--) crc = _mm_crc32_u8(crc, *data++);
     return crc;
@@ -129,6 +161,7 @@ int prepare_checksums(void) {
     fill(for_crc32, 0xEDB88320u);
     fill(for_crc32c, 0x82F63B78u);
 #if defined(__x86_64__)
+    fill_after_lane();
     has_instruction = __builtin_cpu_supports("sse4.2");
     has_products = __builtin_cpu_supports("sse4.1") && __builtin_cpu_supports("pclmul");
 #endif

@@ -7,7 +7,7 @@
 enum { INT_BYTES_MAX = 5 };
 
 /* Returns the position after the number, or NULL if that is not well-formed. */
-static const uint8_t *read_varint(const uint8_t *p, const uint8_t *end, int64_t *value) {
+static const uint8_t *read_long_varint(const uint8_t *p, const uint8_t *end, int64_t *value) {
     uint64_t bits = 0;
     for (int shift = 0; p < end && shift < 70; shift += 7) {
         uint8_t byte = *p++;
@@ -21,6 +21,15 @@ static const uint8_t *read_varint(const uint8_t *p, const uint8_t *end, int64_t 
     return NULL;
 }
 
+/* The same. Nearly all numbers of a record have one or two bytes. */
+static inline const uint8_t *read_varint(const uint8_t *p, const uint8_t *end, int64_t *value) {
+    if (p >= end || (p[0] >= 0x80 && (end - p < 2 || p[1] >= 0x80))) return read_long_varint(p, end, value);
+    int bits = *p++;
+    if (bits >= 0x80) bits = (bits & 0x7F) | *p++ << 7;
+    *value = bits >> 1 ^ -(bits & 1);
+    return p;
+}
+
 /* As `read_varint`, for a number of 32 bits. */
 static inline const uint8_t *read_int(const uint8_t *p, const uint8_t *end, int64_t *value) {
     const uint8_t *after = read_varint(p, end, value);
@@ -28,7 +37,7 @@ static inline const uint8_t *read_int(const uint8_t *p, const uint8_t *end, int6
 }
 
 /* Skips a length and as many bytes. A negative length stands for no value. */
-static const uint8_t *skip_bytes(const uint8_t *p, const uint8_t *end, int64_t *length) {
+static inline const uint8_t *skip_bytes(const uint8_t *p, const uint8_t *end, int64_t *length) {
     p = read_int(p, end, length);
     if (!p || *length > end - p) return NULL;
     return *length > 0 ? p + *length : p;

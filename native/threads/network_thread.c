@@ -6,6 +6,15 @@
 enum { TRANSFER_MS = 100, NS_PER_MS = 1000000 };
 enum { LAST_TURNS = (4 << 20) / TURN_BYTES }; /* `_TURN_BYTES` in `output.py` */
 
+/* OpenSSL frees its state when the process exits, also if nobody has stopped the broker. Its handler is older than
+ * ours, and so it runs later. */
+static pthread_rwlock_t exit_lock = PTHREAD_RWLOCK_INITIALIZER;
+static pid_t exit_lock_owner;
+
+static void halt_threads(void) {
+    if (exit_lock_owner == getpid()) pthread_rwlock_wrlock(&exit_lock);
+}
+
 static void close_duplicate(Transfer *transfer) {
     if (!transfer->stream->ssl) close(transfer->socket);
 }
@@ -52,8 +61,10 @@ static void *work(void *argument) {
         for (Transfer *each = atomic_exchange(&thread->arrived, NULL); each; each = each->next)
             transfers[count++] = each;
         int kept = 0;
+        pthread_rwlock_rdlock(&exit_lock);
         for (int i = 0; i < count; i++)
             if (serve(thread, transfers[i], begun_ns)) transfers[kept++] = transfers[i];
+        pthread_rwlock_unlock(&exit_lock);
         count = kept;
         int64_t now_ns = monotonic_ns();
         thread->busy_ns += now_ns - begun_ns;
@@ -63,6 +74,7 @@ static void *work(void *argument) {
 }
 
 bool start_network_thread(NetworkThread *thread) {
+    if (!exit_lock_owner && !atexit(halt_threads)) exit_lock_owner = getpid();
     if (!open_pipe(&thread->wake)) return false;
     if (start_thread(&thread->thread, "corral-network", work, thread)) return true;
     close_pipe(thread->wake);

@@ -47,10 +47,11 @@ static bool takes_leaders_append(PyObject *log, int64_t leader_epoch, SegmentPla
     return takes_plain_appends(log) && latest_epoch(log) == leader_epoch && plan_segment(active_segment(log), plan);
 }
 
-static bool place_batch(PyObject *log, RecordBatch *batch, SegmentPlan *plan) {
+static Outcome place_batch(PyObject *log, RecordBatch *batch, SegmentPlan *plan) {
     batch->base_offset = int_in(log, in_log.end_offset);
     batch->leader_epoch = (int32_t)latest_epoch(log);
-    return plan_batch(log, active_segment(log), batch, plan);
+    Outcome outcome = save_full_indexes(log, active_segment(log));
+    return outcome == HANDLED && !plan_batch(log, active_segment(log), batch, plan) ? DECLINED : outcome;
 }
 
 /* Whether a batch is the next one of its producer. `*producer` is NULL if the log knows none. */
@@ -64,11 +65,12 @@ static Outcome check_sequence(PyObject *log, const RecordBatch *batch, PyObject 
 /* `_store` in `leader_append.py` */
 static Outcome store(PyObject *log, PyObject *producer, RecordBatch *batch, SegmentPlan *plan) {
     PyObject *segment = active_segment(log);
-    if (!place_batch(log, batch, plan)) return DECLINED;
+    Outcome outcome = place_batch(log, batch, plan);
+    if (outcome != HANDLED) return outcome;
     uint8_t sent_header[BATCH_HEADER_BYTES];
     memcpy(sent_header, batch->data, BATCH_HEADER_BYTES);
     assign_header(batch);
-    Outcome outcome = write_segment(segment, batch->data, batch->size);
+    outcome = write_segment(segment, batch->data, batch->size);
     if (outcome != HANDLED) {
         memcpy(batch->data, sent_header, BATCH_HEADER_BYTES);
         return outcome;
@@ -185,9 +187,9 @@ Outcome plan_leaders_append(AppendGroup *group, PyObject *partition, RecordBatch
     if (!takes_leaders_append(log, int_in(partition, in_partition.leader_epoch), &plan)) return DECLINED;
     Outcome outcome = check_sequence(log, &batch, &producer);
     if (outcome != HANDLED) return outcome;
-    if (!admit_inspected_batch(SLOT(log, in_log.rules), &batch, summary, now_ms) || !place_batch(log, &batch, &plan))
-        return DECLINED;
-    return add_to_group(group, partition, &batch, true);
+    if (!admit_inspected_batch(SLOT(log, in_log.rules), &batch, summary, now_ms)) return DECLINED;
+    outcome = place_batch(log, &batch, &plan);
+    return outcome == HANDLED ? add_to_group(group, partition, &batch, true) : outcome;
 }
 
 Outcome plan_followers_append(AppendGroup *group, PyObject *partition, uint8_t *batches, Py_ssize_t size) {

@@ -33,8 +33,23 @@ bool plan_segment(PyObject *segment, SegmentPlan *plan) {
 }
 
 static bool keeps_in_memory(PyObject *index, int64_t new_entries) {
-    return int_in(index, in_index.count) + new_entries - int_in(index, in_index.saved) <
+    return int_in(index, in_index.count) + new_entries - int_in(index, in_index.saved) <=
            int_in(index, in_index.memory_entries);
+}
+
+Outcome save_full_indexes(PyObject *log, PyObject *segment) {
+    if (int_in(segment, in_segment.unindexed_bytes) <= int_in(SLOT(log, in_log.config), in_config.index_interval_bytes))
+        return HANDLED;
+    PyObject *indexes[] = {SLOT(segment, in_segment.offset_index), SLOT(segment, in_segment.time_index)};
+    for (int i = 0; i < 2; i++) {
+        if (keeps_in_memory(indexes[i], 1)) continue;
+        if (!Py_IS_TYPE(SLOT(segment, in_segment.filesystem), broker.file_system)) return DECLINED;
+        if (drop_result(PyObject_CallMethod(indexes[i], "save_if_full", NULL)) >= 0) continue;
+        if (!PyErr_ExceptionMatches(PyExc_Exception)) return RAISED;
+        PyErr_Clear();
+        return DECLINED;
+    }
+    return HANDLED;
 }
 
 bool plan_batch(PyObject *log, PyObject *segment, const RecordBatch *batch, SegmentPlan *plan) {

@@ -15,6 +15,10 @@ typedef struct {
 /* Returns false if the segment has to be opened or read first. */
 bool plan_segment(PyObject *segment, SegmentPlan *plan);
 
+/* Makes room for the index entries of the next batch, so that it need not go to Python. DECLINED if the disk fails:
+ * Python tries again, and handles the error. */
+Outcome save_full_indexes(PyObject *log, PyObject *segment);
+
 /* Adds a batch to a plan. Returns false if the log may have to roll before it, or an index be saved. */
 bool plan_batch(PyObject *log, PyObject *segment, const RecordBatch *batch, SegmentPlan *plan);
 

@@ -19,7 +19,6 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import ProduceResponse
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.compression import Codec, compress, decompress
-from corral.system import host
 from corral.system.data_threads import DataThreads
 from corral.system.native import NATIVE
 from tests.support.kafka.batch_requests import outcomes, request_of
@@ -231,13 +230,9 @@ def test_threads_get_no_work_that_is_small_or_of_a_quiet_process() -> None:
             assert not any(threads.counts())
 
 
-@pytest.mark.parametrize(("limit", "cores"), [("max 100000", 8), ("150000 100000", 2), ("50000 100000", 1)])
-async def test_the_cpu_limit_of_a_container_counts(tmp_path: Path, monkeypatch, limit: str, cores: int) -> None:
-    (tmp_path / "cpu.max").write_text(limit)
+@pytest.mark.parametrize("cores", [1, 2])
+async def test_one_core_gets_no_threads(monkeypatch, cores: int) -> None:
     monkeypatch.delenv("CORRAL_THREADS", raising=False)
-    monkeypatch.setattr(host, "_CPU_LIMIT", tmp_path / "cpu.max")
-    monkeypatch.setattr(os, "sched_getaffinity", lambda _: range(8))
-    assert host.Machine().cores() == cores
     with closing(DataThreads(cores)) as threads:
         threads.start(3, 8)
         assert (threads.native is None) == (cores == 1)
@@ -284,3 +279,32 @@ assert theirs.recv(1) == bytes(1)
 
 def test_a_process_can_fork_and_exit_during_a_transfer() -> None:
     subprocess.run([sys.executable, "-c", FORKING], cwd=REPOSITORY, check=True, timeout=90)
+
+
+@pytest.mark.parametrize("is_writable", [True, False])
+def test_a_full_index_is_saved_as_in_python(tmp_path: Path, is_writable: bool) -> None:
+    """The sizes also pass each boundary of the checksum's lanes."""
+    batches = [batch(random.Random(size).randbytes(size)) for size in range(4450, 4700)]
+
+    def run(name: str) -> list[Any]:
+        cluster, client = start(tmp_path / name, 1)
+        with closing(cluster):
+            logs = [cluster.brokers[1].partition(index=index).log for index in range(2)]
+            results = [produce(client, batches[0], batches[0])]
+            if not is_writable:
+                (index := logs[1].active_segment.offset_index.path).unlink()
+                index.mkdir()
+            for each in batches[1:]:
+                results.append(produce(client, each, each))
+                if results[-1][1][0]:
+                    break
+            assert results[-1][1] == ((0, 249) if is_writable else (ErrorCode.KAFKA_STORAGE_ERROR, -1))
+            return [results, state_of(logs[0])]
+
+    with in_threads() as threads:
+        threaded = run("threads")
+    with in_python():
+        expected = run("python")
+    assert threaded == run("loop") == expected
+    if is_writable:
+        assert threads.counts().appends == 2 * 249

@@ -94,10 +94,10 @@ class IndexFile:
     # Twin in C: append_entry in native/broker/segment.c
     def append(self, first: int, second: int) -> None:
         """Add an entry at the end."""
+        self.save_if_full()
         self._recent += self.entry.pack(first, second)
         self.count += 1
         self._last = first, second
-        self._save_if_many()
 
     def extend(self, entries: bytes) -> None:
         """Add encoded entries at the end."""
@@ -105,9 +105,10 @@ class IndexFile:
             self._recent += entries
             self.count += len(entries) // self.entry.size
             self._last = None
-            self._save_if_many()
+            self.save_if_full()
 
-    def _save_if_many(self) -> None:
+    def save_if_full(self) -> None:
+        """Make room in memory for the next entry."""
         if self.count - self._saved >= self._memory_entries:
             self.save()
             del self._recent[: -_MEMORY_ENTRIES // 2 * self.entry.size]
@@ -120,6 +121,7 @@ class IndexFile:
         saved = self._saved if self._saved > 0 else 0
         try:
             descriptor = self._filesystem.create(self.path) if self._saved < 0 else self._filesystem.open(self.path)
+            self._saved = saved  # If the write fails, the next attempt finds the file.
             try:
                 new = bytes(self._recent[len(self._recent) - (self.count - saved) * size :])
                 if new:

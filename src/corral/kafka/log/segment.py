@@ -322,6 +322,7 @@ class Segment:
     def add_index_entries(self, last_offset: int, position: int) -> None:
         """Add a batch to the offset index, and the largest timestamp until now to the time index."""
         self.offset_index.append(last_offset - self.base_offset, position)
+        self.time_index.save_if_full()  # also if it gets no entry: C takes no batch while an index is full
         self._index_time()
 
     def _index_time(self) -> None:

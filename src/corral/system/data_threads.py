@@ -21,6 +21,8 @@ _BULK_BYTES: Final = 32 << 10
 """For fewer bytes, waking a thread takes longer than the work."""
 _BUSY_CORES: Final = 0.15
 """Threads get work when the process uses this much CPU, until it uses less than half of that."""
+_THREADS_PER_CORE: Final = 2
+"""More than one, because a thread may wait for the disk or for a connection's lock."""
 _INT_MAX: Final = 2**31 - 1
 
 
@@ -46,12 +48,12 @@ class DataThreads:
     """
 
     def __init__(self, cores: int = 0) -> None:
-        """Neither kind has more threads than there are ``cores``. With one core there are none."""
+        """Each kind has at most two threads for each of the ``cores``. With one core there are none."""
         self.native: Threads | None = None
         """None while there can be no threads."""
         self.network_max = self.io_max = 0
         self._is_forced = cores > 0 and os.environ.get("CORRAL_THREADS") == "always"
-        self._cores = max(cores, 4) if self._is_forced else cores
+        self._cores = max(cores, 2) if self._is_forced else cores
 
     def start(self, network_max: int, io_max: int) -> None:
         """Serve the running event loop."""
@@ -66,7 +68,8 @@ class DataThreads:
         self.network_max, self.io_max = network_max, io_max
         if self.native is not None:
             limit = min(descriptor_limit(), _INT_MAX)
-            self.native.set_limits(min(network_max, self._cores), min(io_max, self._cores), limit - reserve_size(limit))
+            most = _THREADS_PER_CORE * self._cores
+            self.native.set_limits(min(network_max, most), min(io_max, most), limit - reserve_size(limit))
 
     def stream_of(self, transport: asyncio.BaseTransport) -> Stream | None:
         """A connection in the form that threads can borrow, if it has one. Recall it in ``connection_lost``."""

@@ -9,9 +9,9 @@ import random
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from corral.system.cgroups import cpu_limits
 from corral.system.clock import Clock
 from corral.system.disk.filesystem import REAL, FileSystem
 from corral.system.workers import ThreadWorker, Worker
@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
 _JOBS_AT_A_TIME: Final = 16
-_CPU_LIMIT: Final = Path("/sys/fs/cgroup/cpu.max")
 
 SocketAddress: TypeAlias = tuple[Any, ...]
 """An address as sockets take it: IP address and port, with IPv6 also flow and scope."""
@@ -63,11 +62,7 @@ class Machine:
     def cores(self) -> int:
         """How many threads of this process can run at a time. A container may see more cores than it may use."""
         count = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-        try:
-            quota_us, period_us = map(int, _CPU_LIMIT.read_text("ascii").split())
-        except (OSError, ValueError):  # Without a limit, the quota is "max".
-            return count
-        return min(count, math.ceil(quota_us / period_us))
+        return math.ceil(min([count, *cpu_limits()]))
 
     def worker(self, name: str, loop: asyncio.AbstractEventLoop) -> Worker:
         """A worker for jobs that would block the event loop."""

@@ -20,12 +20,14 @@ _GUESSED: Final = {"millis": (1e11, 1e13), "posix": (1e8, 1e10), "micro": (1e14,
 """The years 1973 to 2286 in each unit. Other numbers can be days, dates such as 20240315, or another unit."""
 _WITH_MONTH_NAME: Final = ("%d %b %Y", "%d %B %Y", "%d-%b-%Y", "%b %d, %Y", "%B %d, %Y", "%b %d %Y", "%a, %d %b %Y")
 """The name tells the month from the day."""
+_TIMES_OF_DAY: Final = (" %H:%M:%S", " %H:%M:%S.%f", " %H:%M", " %I:%M %p", " %I:%M:%S %p")
 _USUAL: Final = (
     "%d.%m.%Y %H:%M:%S",
     "%a %b %d %H:%M:%S %Y",
-    "%b %d, %Y %I:%M:%S %p",
     "%Y-%m-%d %I:%M:%S %p",
-    *(date + time for date in _WITH_MONTH_NAME for time in (" %H:%M:%S", " %H:%M:%S.%f", " %H:%M", " %I:%M %p", "")),
+    *(date + time for date in _WITH_MONTH_NAME for time in (*_TIMES_OF_DAY, "")),
+    # Java and JavaScript put a comma before the time.
+    *(date + time for date in ("%d %b %Y,", "%b %d, %Y,") for time in _TIMES_OF_DAY),
 )
 _USUAL_WITH_OFFSET: Final = (
     "%d/%b/%Y:%H:%M:%S %z",
@@ -34,6 +36,8 @@ _USUAL_WITH_OFFSET: Final = (
     "%a, %d %b %Y %H:%M:%S %z",
     "%a %b %d %H:%M:%S %z %Y",
     "%d %b %Y %H:%M:%S %z",
+    "%d %b %Y %H:%M:%S.%f %z",
+    "%d %B %Y %H:%M:%S %z",
     "%Y%m%dT%H%M%S%z",
 )
 """Those of log files, mail, HTTP and Java."""

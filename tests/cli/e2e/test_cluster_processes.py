@@ -110,6 +110,8 @@ def test_nodes_restart_in_turn_although_a_controller_hangs(tmp_path: Path) -> No
         result = run("stop", second)
         assert (result.exit_code, result.stdout) == (0, "Stopping corral ... STOPPED\n")
         assert result.stderr.startswith("Warning: this stop is not safe:")
+        wait_until(lambda: run("status", first).exit_code == 2, "the lost quorum is reported", PATIENCE_S)
+        wait_until(lambda: run("status", first, "--local").exit_code == 0, "a probe still passes", PATIENCE_S)
     finally:
         run("cluster", "stop", target)
 
@@ -149,3 +151,9 @@ def test_life_of_a_cluster(directory: Path) -> None:
     wait_until(lambda: damage() == ("failing", [2], ["single"]), "new leaders are elected", PATIENCE_S)
     assert run("cluster", "start", directory).exit_code == 0
     assert run("cluster", "status", directory).exit_code == 0
+
+    broker = directory / "brokers" / "1"
+    wait_until(lambda: run("status", broker).exit_code == 0, "the broker serves", PATIENCE_S)
+    assert run("stop", next(directory.rglob("zoo.cfg"))).exit_code == 0
+    wait_until(lambda: run("status", broker).exit_code == 2, "the lost quorum is reported", PATIENCE_S)
+    assert run("cluster", "start", directory).exit_code == 0

@@ -153,9 +153,13 @@ def restart(args: ServerArguments) -> None:
 @click.command()
 @program_options
 @click.option("--json", "as_json", is_flag=True, help="Print a JSON object.")
-def status(args: ServerArguments, as_json: bool) -> None:
-    """Print whether a server serves clients, and its mode. The exit status is 0 if it does."""
-    sys.exit(print_status(program_of(or_running_broker(args), is_to_run=False), as_json=as_json))
+@click.option("--local", "is_local", is_flag=True, help="Do not ask for the quorum. For probes that restart a broker.")
+def status(args: ServerArguments, as_json: bool, is_local: bool) -> None:
+    """Print whether a server serves clients, and its mode.
+
+    The exit status is 0 if it does, and 1 if not. It is 2 for a broker that serves while its cluster has no quorum.
+    """
+    sys.exit(print_status(program_of(or_running_broker(args), is_to_run=False), as_json=as_json, is_local=is_local))
 
 
 def start_program(program: Program) -> int:
@@ -187,12 +191,13 @@ def _print_failure(error: background.ControlError) -> int:
     return 1
 
 
-def print_status(program: Program, *, as_json: bool = False) -> int:
+def print_status(program: Program, *, as_json: bool = False, is_local: bool = False) -> int:
     """Ask a program whether it serves, and print its status. Returns the exit status."""
-    status = program.status()
+    status = program.status(is_local=is_local)
+    if_serving = 2 if status.has_quorum is False else 0
     if as_json:
         click.echo(json.dumps(status.to_json()))
-        return 0 if status.mode is not None else 1
+        return if_serving if status.mode is not None else 1
     host, port = program.address
     click.echo(f"Client port found: {port}. Client address: {host}.")
     # Health checks search the output for the name of a mode, or for the word Error, as zkServer.sh prints them.
@@ -210,5 +215,7 @@ def print_status(program: Program, *, as_json: bool = False) -> int:
         return 1
     if detail := status.quorum or status.waiting:
         click.echo(str(detail))
+    if status.has_quorum is False:
+        click.echo("The cluster cannot react to a failure. Leave this server running, and start the missing voters.")
     click.echo(f"Mode: {status.mode}")
-    return 0
+    return if_serving

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.ops.errors import OpsError
 from corral.ops.processes.diagnosis import full_disks, is_port_taken, silence
+from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -19,7 +20,6 @@ if TYPE_CHECKING:
     from corral.ops.processes.pidfile import PidFile
     from corral.ops.processes.server_status import ServerStatus
     from corral.system.net.address import Address
-    from corral.system.quorum_view import QuorumView
 
 
 POLL_S: Final = 0.05
@@ -50,15 +50,17 @@ class Program:
     needs_others: bool = False
     """The program serves only with others, which may start later; its start is complete once it responds."""
     timeout_s: float = TIMEOUT_S
-    ask_quorum: Callable[[], QuorumView | None] | None = None
-    """Asks the controllers of a Kafka 4 node."""
+    ask_quorum: Callable[[ServerStatus], ServerStatus] | None = None
+    """Adds to a status what the controllers or the coordination service say. Raises ConfigError, ValueError."""
 
-    def status(self) -> ServerStatus:
-        """Its status, and what is wrong with it as far as this machine shows."""
+    def status(self, *, is_local: bool = False) -> ServerStatus:
+        """Its status, and what is wrong with it as far as this machine shows. ``is_local``: ask no other server."""
         found = self.ask()
-        if found.is_running and self.ask_quorum is not None:
-            quorum = self.ask_quorum()
-            found = found._replace(quorum=quorum, waiting=None if quorum else "No quorum of controllers responds.")
+        if found.is_running and self.ask_quorum is not None and not is_local:
+            try:
+                found = self.ask_quorum(found)
+            except (ConfigError, ValueError) as error:
+                found = found._replace(waiting=f"The quorum cannot be asked: {error}")
         trouble = full_disks(self.disks)
         if trouble is None and not found.is_running:
             trouble = silence(self.pid_file, self.address, self.log_file)

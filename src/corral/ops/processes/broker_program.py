@@ -6,12 +6,14 @@ import contextlib
 import os
 import socket
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.log.checkpoints import META_PROPERTIES, MetaProperties
 from corral.kafka.server.config.model import StorageSettings
 from corral.ops.processes.background import Program
+from corral.ops.processes.ensemble_status import with_ensemble
 from corral.ops.processes.local_tls import local_context
 from corral.ops.processes.pidfile import PidFile
 from corral.ops.processes.server_arguments import reachable
@@ -57,15 +59,17 @@ def broker_program(args: BrokerArguments, environment: Mapping[str, str] = os.en
             broker_id=broker_id_of(config)
         ),
     )
-    return program if node is None else _as_node(program, config, node)
+    if node is not None:
+        return _as_node(program, config, node)
+    return program if args.has_own_zookeeper else replace(program, ask_quorum=partial(with_ensemble, config))
 
 
 def _as_node(broker: Program, config: BrokerConfig, node: NodeSettings) -> Program:
     """A node opens the broker's port only when there is a quorum. Until then its controller shows that it runs."""
     # Imported here because a broker with zookeeper.connect does not need it.
-    from corral.ops.processes.node_status import ask_controller, ask_quorum, controller_address
+    from corral.ops.processes.node_status import ask_controller, controller_address, with_quorum
 
-    broker = replace(broker, ask_quorum=lambda: ask_quorum(config))
+    broker = replace(broker, ask_quorum=partial(with_quorum, config))
     if not node.is_controller:
         return broker
     program = replace(broker, needs_others=not node.is_only_controller)

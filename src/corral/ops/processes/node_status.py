@@ -13,13 +13,11 @@ from corral.ops.processes.server_arguments import reachable
 from corral.ops.processes.server_status import ServerStatus
 from corral.system.host import Machine
 from corral.system.net.address import Address
-from corral.system.settings.errors import ConfigError
 from corral.system.tls.contexts import Contexts
 
 if TYPE_CHECKING:
     from corral.kafka.server.config import BrokerConfig
     from corral.kafka.server.config.node import NodeSettings
-    from corral.system.quorum_view import QuorumView
 
 
 def controller_address(node: NodeSettings) -> Address:
@@ -29,12 +27,11 @@ def controller_address(node: NodeSettings) -> Address:
     return Address(reachable(address.host), address.port)
 
 
-def ask_quorum(config: BrokerConfig) -> QuorumView | None:
-    """Ask the leader of a node's controllers. None if it does not respond, or the node's credentials cannot be read."""
-    try:
-        return asyncio.run(quorum_view(QuorumClient.of_node(config, None, Machine())))
-    except ConfigError:
-        return None
+def with_quorum(config: BrokerConfig, status: ServerStatus) -> ServerStatus:
+    """Add what the leader of the controllers says. Raises ConfigError if the node's credentials cannot be read."""
+    view = asyncio.run(quorum_view(QuorumClient.of_node(config, None, Machine())))
+    problem = "No quorum of controllers responds." if view is None else None
+    return status._replace(quorum=view, has_quorum=view is not None, waiting=problem)
 
 
 def ask_controller(node: NodeSettings) -> ServerStatus:

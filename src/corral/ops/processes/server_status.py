@@ -45,6 +45,8 @@ class ServerStatus(NamedTuple):
     waiting: str | None = None
     """For which voters it waits after a loss of data, or that its controllers do not respond."""
     quorum: QuorumView | None = None
+    has_quorum: bool | None = None
+    """Whether the controllers of a node, or the coordination service of a broker, have a leader that responds."""
 
     @property
     def serves(self) -> bool:
@@ -69,6 +71,8 @@ class ServerStatus(NamedTuple):
             found["waiting"] = self.waiting
         if self.quorum is not None:
             found["quorum"] = self.quorum.to_json()
+        if self.has_quorum is not None:
+            found["has_quorum"] = self.has_quorum
         return found
 
     @classmethod
@@ -85,6 +89,7 @@ class ServerStatus(NamedTuple):
             Diagnosis.from_json(printed.get("trouble")),
             printed.get("waiting"),
             QuorumView.from_json(printed.get("quorum")),
+            printed.get("has_quorum"),
         )
 
 

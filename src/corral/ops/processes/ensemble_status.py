@@ -1,0 +1,38 @@
+"""Whether the coordination service of a broker with ``zookeeper.connect`` has a quorum."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from corral.client.security import read_security
+from corral.client.session.addresses import parse_hosts
+from corral.ops.processes.server_status import PROBE_S, READ_ONLY, parse_srvr
+from corral.system.net.four_letter_words import send_word
+
+if TYPE_CHECKING:
+    from corral.kafka.server.config import BrokerConfig
+    from corral.ops.processes.server_status import ServerStatus
+    from corral.system.net.address import Address
+
+
+def with_ensemble(config: BrokerConfig, status: ServerStatus) -> ServerStatus:
+    """Add what the servers say to the status of a broker. Raises ConfigError, ValueError."""
+    has_quorum = asyncio.run(_any_serves(config))
+    problem = None if has_quorum else "No quorum of the servers in zookeeper.connect responds."
+    return status._replace(has_quorum=has_quorum, waiting=problem)
+
+
+async def _any_serves(config: BrokerConfig) -> bool:
+    addresses, _ = parse_hosts(config.zookeeper.zookeeper_connect)
+    client = config.zookeeper_client
+    contexts = read_security(client.properties(config.texts)).contexts if client.enable else None
+
+    async def serves(address: Address) -> bool:
+        try:
+            response = await send_word(address, "srvr", PROBE_S, None if contexts is None else contexts.current())
+        except OSError:
+            return False
+        return parse_srvr(response).get("Mode") not in (None, READ_ONLY)
+
+    return any(await asyncio.gather(*(serves(address) for address in addresses)))

@@ -15,6 +15,7 @@ from corral.console.listings import Listings
 from corral.console.members import find_members
 from corral.console.messaging.addresses import find_registered, parse_addresses
 from corral.console.messaging.brokers import Brokers
+from corral.console.messaging.plan_runner import PlanRunner
 from corral.kafka.client.properties import ClientProperties
 from corral.schemas.collection import Schemas
 from corral.system.net.urls import parse_url
@@ -90,6 +91,7 @@ class Cluster:
         self._connecting = asyncio.Lock()
         self._identifying = asyncio.Lock()
         self._brokers = Brokers(place.security, self._find_brokers)
+        self.plan_runner = PlanRunner(self._brokers)
         self.schemas = Schemas(place.registry, place.schemas)
 
     @property
@@ -199,6 +201,7 @@ class Cluster:
 
     async def close(self) -> None:
         """Close all connections."""
+        await self.plan_runner.stop()
         self._brokers.close()
         # Transports close their sockets in the next iteration of the loop.
         await asyncio.sleep(0)

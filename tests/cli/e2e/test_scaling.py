@@ -47,14 +47,14 @@ def test_a_broker_is_added_filled_and_removed(kind, tmp_path, monkeypatch):
         assert "Broker 2 has joined" in run(f"cluster add-broker shop {on}").output
         plan = run("cluster balance shop --dry-run --json").stdout
         assert [json.loads(line)["new"] for line in plan.splitlines()] == [[2], [2]]
-        assert "0 -> 2" in run("cluster balance shop --throttle 1000000").stdout
+        assert "0 -> 2" in run("cluster balance shop --throttle 1000000 --moves-per-broker 1").stdout
         assert "Nothing to move" in run("cluster balance shop").output
         if kind:
             assert "node 1 is a voter" in run("cluster remove-broker shop --id 1", 1).output
         assert "drained, but still runs" in run(f"cluster remove-broker --id 2 --wait 0 {client}", 1).output
         assert "Broker 2 is cordoned" in run("cluster balance shop").output
         run("cluster drain shop --id 2 --cancel")
-        assert "To copy: 2 replicas" in run("cluster balance shop").output
+        assert "To copy: 2 replicas" in run("cluster balance shop --no-throttle").output
         assert "Its files stay" in run("cluster remove-broker shop --id 2").output
         run("cluster remove-broker shop --id 2")
         assert "1 broker runs" in run("cluster status shop").output

@@ -17,16 +17,17 @@ def test_a_drain_is_stopped_continued_and_undone():
         Cluster(brokers=2, properties=PATIENT_BROKERS) as cluster,
         running_console(Place("shop", brokers=cluster.address)) as url,
     ):
-        cluster.create_topic("orders", partitions=2, replication_factor=1)
-        for partition in "01":
+        cluster.create_topic("orders", partitions=4, replication_factor=1)
+        for partition in "0123":
             line = ["topic", "produce", "orders", "--partition", partition, "-b", cluster.address]
             assert CliRunner().invoke(corral, line, input=f"{'x' * 900_000}\n" * 12).exit_code == 0
         with browser_page() as page:
 
             def begin(button, action, rate):
                 page.get_by_role("button", name=button).click()
-                page.get_by_text("To copy: 1 replica with 10").wait_for()
+                page.get_by_text("To copy: 2 replicas with 2").wait_for()
                 page.get_by_label("Throttle").fill(rate)
+                page.get_by_label("Moves per broker").fill("1")
                 page.get_by_role("button", name=action, exact=True).click()
                 page.get_by_role("dialog").wait_for(state="detached")
 
@@ -34,6 +35,7 @@ def test_a_drain_is_stopped_continued_and_undone():
             begin("Drain broker 2", "Drain", "0.001")
             page.get_by_text("left to copy").wait_for()
             page.reload()
+            page.get_by_text("Moving 2 partitions").wait_for()
             page.get_by_text("cordoned").wait_for()
             page.get_by_role("button", name="Stop moving").click()
             page.get_by_role("button", name="Stop", exact=True).click()
@@ -43,4 +45,5 @@ def test_a_drain_is_stopped_continued_and_undone():
             page.get_by_role("button", name="Use again").click()
             page.get_by_text("drained", exact=True).wait_for(state="detached")
             begin("Balance…", "Balance", "50")
-        wait_until(lambda: {cluster.leader("orders", number) for number in (0, 1)} == {1, 2})
+        # The second move begins without the page.
+        wait_until(lambda: sorted(cluster.leader("orders", number) for number in range(4)) == [1, 1, 2, 2])

@@ -14,18 +14,20 @@ from corral.cli.clusters.options import remote_options
 from corral.cli.combinations import Rule, enforce, given_options
 from corral.cli.confirmation import confirm, yes_option
 from corral.cli.messaging.cluster import Cluster, cluster_options
-from corral.cli.messaging.copying import carry_out, throttle_option
+from corral.cli.messaging.copying import Limits, carry_out_in_turn
 from corral.cli.messaging.reassign import parse_ids, take_back
-from corral.cli.options import dry_run_option, existing_file, json_option, option_group
+from corral.cli.options import dry_run_option, existing_file, json_option
 from corral.cli.output import TERMINAL, print_rows, report_errors
 from corral.kafka.admin.membership import await_broker, cordon, refuse_voters, uncordon, unregister_broker, used_ids
-from corral.kafka.admin.moves import elect_preferred, moves_from
+from corral.kafka.admin.moves import elect_preferred, end_automatic_plan, moves_from
 from corral.kafka.admin.rebalancing import plan_balance, plan_drain
 from corral.kafka.admin.replicas import list_reassignments
+from corral.kafka.controller.move_queue import MOVES_PER_BROKER, THROTTLED_RATE
 from corral.ops.cluster.broker_list import BrokerList
 from corral.ops.cluster.control import report, start_all
 from corral.ops.reporter import counted
 from corral.system.settings.errors import ConfigError
+from corral.system.settings.values import LONG_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -47,7 +49,40 @@ _id_option = click.option(
     callback=lambda _, __, given: parse_ids(",".join(given), "--id"),
     help="The brokers.",
 )
-_plan_options = option_group(throttle_option, dry_run_option, json_option, yes_option)
+
+
+def _plan_options(command: Callable[..., None]) -> Callable[..., None]:
+    """The command gets ``limits``, ``dry_run``, ``as_json`` and ``yes``."""
+
+    @click.option(
+        "--throttle",
+        type=click.IntRange(1, LONG_MAX),
+        default=THROTTLED_RATE,
+        show_default=True,
+        metavar="BYTES",
+        help="The bytes per second that each broker may send and receive for the moves.",
+    )
+    @click.option("--no-throttle", is_flag=True, help="Set no throttle.")
+    @click.option(
+        "--moves-per-broker",
+        type=click.IntRange(1),
+        default=MOVES_PER_BROKER,
+        show_default=True,
+        metavar="N",
+        help="How many partitions each broker may send or receive at a time.",
+    )
+    @dry_run_option
+    @json_option
+    @yes_option
+    @functools.wraps(command)
+    def limited(throttle: int, no_throttle: bool, moves_per_broker: int, **others: Any) -> None:
+        enforce(
+            Rule("--no-throttle", excludes="--throttle"),
+            Rule("--cancel", excludes="--throttle --no-throttle --moves-per-broker"),
+        )
+        command(limits=Limits(None if no_throttle else throttle, moves_per_broker), **others)
+
+    return limited
 
 
 def _target_options(*, is_required: bool = False) -> Callable[[Callable[..., None]], Callable[..., None]]:
@@ -62,7 +97,6 @@ def _target_options(*, is_required: bool = False) -> Callable[[Callable[..., Non
             enforce(
                 Rule("--bootstrap-server", excludes="TARGET"),
                 Rule("--remote-command --ssh-command", needs="TARGET"),
-                Rule("--cancel", excludes="--throttle"),
             )
             with report_errors(ConfigError, OSError):
                 listed = None if target is None else BrokerList(target, remote)
@@ -82,21 +116,23 @@ def _target_options(*, is_required: bool = False) -> Callable[[Callable[..., Non
 @_plan_options
 @_target_options()
 def balance(
-    cluster: Cluster, _: BrokerList | None, cancel: bool, throttle: int | None, dry_run: bool, as_json: bool, yes: bool
+    cluster: Cluster, _: BrokerList | None, cancel: bool, limits: Limits, dry_run: bool, as_json: bool, yes: bool
 ) -> None:
     """Spread replicas over racks, and bytes and leaders over brokers, with few moves.
 
-    The command shows its plan and its progress. After Ctrl-C the moves go on, and the same command continues.
+    The command shows its plan and its progress. Ctrl-C lets the running moves end. The same command continues.
     """
     if cancel:
+        if not dry_run:
+            cluster.run(end_automatic_plan)
         take_back(cluster, cluster.run(list_reassignments), as_json=as_json, dry_run=dry_run)
         return
     proposal = cluster.run(plan_balance)
-    _print_plan(proposal, as_json=as_json, is_whole=dry_run)
+    _print_plan(proposal, limits, as_json=as_json, is_whole=dry_run)
     if dry_run:
         return
     confirm("Move?", tuple, yes=yes or not proposal.changes)
-    carry_out(cluster, proposal, throttle)
+    carry_out_in_turn(cluster, proposal, limits)
     elected = cluster.run(elect_preferred)
     cluster.notify(f"Done. {counted(elected, 'partition')} got the preferred leader." if elected else "Done.")
 
@@ -111,15 +147,15 @@ def drain(
     _: BrokerList | None,
     ids: list[int],
     cancel: bool,
-    throttle: int | None,
+    limits: Limits,
     dry_run: bool,
     as_json: bool,
     yes: bool,
 ) -> None:
     """Move all replicas away from brokers, and give them no new ones.
 
-    The brokers may be stopped or lost. The exit status is 0 when they are empty. After Ctrl-C the moves go on, and the
-    same command continues.
+    The brokers may be stopped or lost. The exit status is 0 when they are empty. Ctrl-C lets the running moves end.
+    The same command continues.
     """
     if cancel:
         take_back(cluster, cluster.run(moves_from, ids), as_json=as_json, dry_run=dry_run)
@@ -128,17 +164,17 @@ def drain(
             cluster.notify(f"New replicas may be placed on {_named(ids)} again.")
         return
     proposal = cluster.run(plan_drain, ids)
-    _print_plan(proposal, as_json=as_json, is_whole=dry_run)
+    _print_plan(proposal, limits, as_json=as_json, is_whole=dry_run)
     if not dry_run:
         confirm(f"Drain {_named(ids)}?", tuple, yes=yes)
-        _drain(cluster, ids, proposal, throttle)
+        _drain(cluster, ids, proposal, limits)
 
 
-def _drain(cluster: Cluster, ids: list[int], proposal: Proposal, throttle: int | None) -> None:
+def _drain(cluster: Cluster, ids: list[int], proposal: Proposal, limits: Limits) -> None:
     for warning in cluster.run(cordon, ids):
         cluster.notify(warning)
     for _ in range(_DRAIN_ROUNDS):
-        carry_out(cluster, proposal, throttle)
+        carry_out_in_turn(cluster, proposal, limits)
         cluster.run(elect_preferred, proposal.moves)
         proposal = cluster.run(plan_drain, ids)
         if not proposal.moves:
@@ -165,7 +201,7 @@ def remove_broker(
     listed: BrokerList | None,
     ids: list[int],
     wait_s: float,
-    throttle: int | None,
+    limits: Limits,
     dry_run: bool,
     as_json: bool,
     yes: bool,
@@ -177,11 +213,11 @@ def remove_broker(
     """
     cluster.run(refuse_voters, ids)
     proposal = cluster.run(plan_drain, ids)
-    _print_plan(proposal, as_json=as_json, is_whole=dry_run)
+    _print_plan(proposal, limits, as_json=as_json, is_whole=dry_run)
     if dry_run:
         return
     confirm(f"Remove {_named(ids)}?", tuple, yes=yes)
-    _drain(cluster, ids, proposal, throttle)
+    _drain(cluster, ids, proposal, limits)
     for broker in ids:
         member = None if listed is None else listed.members.get(broker)
         if member is not None:
@@ -238,7 +274,7 @@ def _named(ids: list[int]) -> str:
     return f"broker{'s' if len(ids) > 1 else ''} {', '.join(map(str, ids))}"
 
 
-def _print_plan(proposal: Proposal, *, as_json: bool, is_whole: bool) -> None:
+def _print_plan(proposal: Proposal, limits: Limits, *, as_json: bool, is_whole: bool) -> None:
     from rich.filesize import decimal
 
     moves = proposal.moves
@@ -265,6 +301,9 @@ def _print_plan(proposal: Proposal, *, as_json: bool, is_whole: bool) -> None:
         print_rows(("BROKER", "RACK", "BYTES", "REPLICAS", "LEADS"), loads, as_json=False)
     copies, size = sum(len(move.adding) for move in moves.values()), sum(map(proposal.bytes_to_copy, moves))
     summary = f"To copy: {counted(copies, 'replica')} with {decimal(size)}." if moves else "Nothing to move."
+    if copies:
+        rate = "without a throttle" if limits.rate is None else f"at {decimal(limits.rate)}/s"
+        summary += f" Each broker copies at most {counted(limits.moves, 'partition')} at a time, {rate}."
     click.echo("\n".join([summary, *proposal.warnings]), err=True)
 
 

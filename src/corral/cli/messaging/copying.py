@@ -8,11 +8,12 @@ import threading
 import time
 from contextlib import contextmanager
 from datetime import timedelta
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
 from corral.cli.progress import RecentRate, make_bar
+from corral.kafka.admin.executor import POLL_MAX_S, POLL_S, PlanExecutor
 from corral.kafka.admin.moves import Copied, Sizes, begin_moves, confirm_moves
 from corral.kafka.admin.replicas import list_reassignments
 from corral.kafka.admin.throttle import Throttle
@@ -27,9 +28,6 @@ if TYPE_CHECKING:
     from corral.kafka.admin.replicas import Reassignment
     from corral.kafka.protocol.partitions import TopicPartition
 
-_POLL_S: Final = 0.05
-_POLL_MAX_S: Final = 2.0
-"""Long moves are looked at less often, because each look asks all brokers that they concern."""
 _RATE_OVER_S: Final = 60.0
 """Brokers copy in bursts, so the rate is that of the last minute."""
 _LINE_EVERY_S: Final = 10.0
@@ -44,26 +42,55 @@ throttle_option = click.option(
 )
 
 
+class Limits(NamedTuple):
+    """For each broker: the bytes per second, if they are limited, and the moves at a time."""
+
+    rate: int | None
+    moves: int
+
+
 def carry_out(cluster: Cluster, proposal: Proposal, rate: int | None, *, wait: bool = True) -> None:
-    """Begin the moves of a plan, and show their progress until they have ended."""
+    """Begin all moves of a plan at once, and show their progress until they have ended."""
+    with _throttled(cluster, rate, "The replicas go on moving") as throttle:
+        cluster.run(begin_moves, proposal, throttle, rate, is_attended=wait)
+        if wait and proposal.moves:
+            _wait(cluster, proposal.moves)
+    if wait:
+        cluster.run(confirm_moves, proposal.moves)
+
+
+def carry_out_in_turn(cluster: Cluster, proposal: Proposal, limits: Limits) -> None:
+    """Begin a few moves of a plan at a time, and show the progress until all have ended."""
+    with _throttled(cluster, limits.rate, "No further move begins. The running ones go on") as throttle:
+        if not proposal.moves:
+            return
+        executor = PlanExecutor(proposal, throttle, limits.rate, limits.moves)
+        sizes, backoff = Sizes(proposal.moves), Backoff(POLL_S, POLL_MAX_S)
+        cluster.run(executor.begin)
+        with copying_progress(len(proposal.moves)) as show:
+            while executor.left:
+                show(len(executor.left), cluster.run(sizes.read, executor.left))
+                time.sleep(backoff.next())
+                if cluster.run(executor.advance):
+                    backoff.reset()
+
+
+@contextmanager
+def _throttled(cluster: Cluster, rate: int | None, after_interrupt: str) -> Iterator[Throttle]:
     throttle = Throttle()
     with _interrupted_by_signals():
         try:
-            cluster.run(begin_moves, proposal, throttle, rate, is_attended=wait)
-            if wait and proposal.moves:
-                _wait(cluster, proposal.moves)
+            yield throttle
         except KeyboardInterrupt:
             limit = " without the throttle" if throttle.needs_release else ", throttled until they are done"
             click.echo(
-                f"The replicas go on moving{limit if rate else ''}. Repeat the command to continue;"
+                f"{after_interrupt}{limit if rate else ''}. Repeat the command to continue;"
                 " with --cancel it takes the unfinished moves back.",
                 err=True,
             )
             raise
         finally:
             cluster.run(throttle.release)
-    if wait:
-        cluster.run(confirm_moves, proposal.moves)
 
 
 @contextmanager
@@ -82,7 +109,7 @@ def _interrupted_by_signals() -> Iterator[None]:
 
 def _wait(cluster: Cluster, moves: Mapping[TopicPartition, Reassignment]) -> None:
     sizes = Sizes(moves)
-    backoff = Backoff(_POLL_S, _POLL_MAX_S)
+    backoff = Backoff(POLL_S, POLL_MAX_S)
     with copying_progress(len(moves)) as show:
         while left := moves.keys() & cluster.run(list_reassignments).keys():
             show(len(left), cluster.run(sizes.read, left))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from corral.kafka.admin.cluster import describe_cluster, describe_log_dirs, replica_sizes
+from corral.kafka.admin.cluster import describe_cluster, describe_log_dirs, describe_topics, replica_sizes
 from corral.kafka.admin.rebalancing import PlanError
 from corral.kafka.admin.replicas import alter_reassignments, elect_leaders, list_reassignments, new_leaders
 from corral.kafka.admin.throttle import Throttle
@@ -76,14 +76,22 @@ async def begin_moves(
         await throttle.apply(client, rate, proposal.moves)
 
 
+async def replicas_of(
+    client: KafkaClient, partitions: Collection[TopicPartition]
+) -> dict[TopicPartition, tuple[int, ...]]:
+    """The replicas of those partitions that still exist. Raises ClientError."""
+    topics, errors = (await describe_topics(client, sorted({partition.topic for partition in partitions}))).split()
+    for name, error in errors.items():
+        if error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            raise error.about(f"topic {name}")
+    found = {row.topic_partition: row.replicas for topic in topics.values() for row in topic.partitions}
+    return {partition: found[partition] for partition in partitions if partition in found}
+
+
 async def confirm_moves(client: KafkaClient, moves: Mapping[TopicPartition, Reassignment]) -> None:
     """Raise ClientError unless ended moves have reached their targets. Another tool may have cancelled them."""
     backoff = client.backoff(_PROPAGATION_S)
-    while missed := [
-        partition.topic_partition
-        for partition in (await describe_cluster(client)).partitions
-        if partition.topic_partition in moves and partition.replicas != moves[partition.topic_partition].target
-    ]:
+    while missed := [key for key, found in (await replicas_of(client, moves)).items() if found != moves[key].target]:
         if backoff.expired:
             raise PlanError(f"{len(missed)} of the moves were cancelled or changed, such as that of {missed[0]}")
         await asyncio.sleep(backoff.next())
@@ -115,6 +123,17 @@ async def cancel_moves(client: KafkaClient, partitions: Iterable[TopicPartition]
     results = await alter_reassignments(client, dict.fromkeys(partitions))
     _require(results, "cancel the reassignment of", ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
     await Throttle().release(client)
+
+
+async def end_automatic_plan(client: KafkaClient) -> None:
+    """Let the controller begin no further move of its own plan, even if none runs now. Raises ClientError."""
+    # The protocol has no request for that. The signal is to cancel a partition that does not move.
+    moving = await list_reassignments(client)
+    idle = [
+        row.topic_partition for row in (await describe_cluster(client)).partitions if row.topic_partition not in moving
+    ]
+    results = await alter_reassignments(client, dict.fromkeys(idle[:1]))
+    _require(results, "cancel the reassignment of", ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
 
 
 def _require(

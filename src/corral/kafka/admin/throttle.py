@@ -38,7 +38,10 @@ class Throttle:
                 topics.setdefault(topic, []).append((partition, move.original, move.adding))
         if not topics:
             return
-        running = (await describe_cluster(client, with_topics=False)).brokers
+        running = list((await describe_cluster(client, with_topics=False)).brokers)
+        if self._written:
+            concerned = {broker for move in moves.values() for broker in move.replicas}
+            running = [broker for broker in running if broker in concerned] or running
         configs = await self._read(client, _resources(running, topics))
         changes = {
             resource: throttles.throttle_topic(config, topics[resource.name])
@@ -55,6 +58,16 @@ class Throttle:
         await asyncio.gather(*(_wait_until_shown(client, broker, changes) for broker in running))
         marks = (await describe_configs(client, _resources(running, ()), [REPLACED_RATES])).complete()
         self.needs_release = not all(any(entry.value for entry in shown.values()) for shown in marks.values())
+
+    async def exclude(self, client: KafkaClient, ended: Iterable[TopicPartition]) -> None:
+        """Take partitions out of the throttle whose moves have ended."""
+        topics: dict[ConfigResource, list[int]] = {}
+        for topic, partition in ended:
+            if (resource := ConfigResource(ConfigType.TOPIC, topic)) in self._written:
+                topics.setdefault(resource, []).append(partition)
+        changes = {one: throttles.exclude_partitions(self._written[one], indexes) for one, indexes in topics.items()}
+        await _write(client, changes, "cannot remove the throttle of {}")
+        self._written |= {one: throttles.applied(self._written[one], keys) for one, keys in changes.items()}
 
     async def release(self, client: KafkaClient) -> None:
         """Remove temporary throttles, also those of earlier commands, unless moves need them."""
@@ -98,7 +111,8 @@ async def _wait_until_shown(
     while not backoff.expired:
         shown, _ = (await describe_configs(client, last, REPLICA_KEYS, asked=broker)).split()
         if all(
-            throttles.release({key: entry.value or "" for key, entry in config.items()}) for config in shown.values()
+            throttles.lists_all({key: entry.value or "" for key, entry in config.items()}, changes[topic])
+            for topic, config in shown.items()
         ):
             return
         await asyncio.sleep(backoff.next())

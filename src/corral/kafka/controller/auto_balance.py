@@ -1,7 +1,7 @@
 """With ``auto.balance.enable``, the controller balances the cluster when a broker joins.
 
 A broker counts as new until ``/brokers/balanced/ID`` exists, which is written last. The moves are ordinary
-reassignments. So the next controller waits for them, plans what is left, and ends the work.
+reassignments, a few at a time. So the next controller waits for them, plans what is left, and ends the work.
 """
 
 from __future__ import annotations
@@ -10,13 +10,21 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from corral.client import NoNodeError
+from corral.kafka.controller.move_queue import MoveQueue, busy_brokers
 from corral.kafka.controller.redistribution import Goal, Plan, find_shortage, plan_replicas
 from corral.kafka.controller.throttle_expiry import is_reassigning
-from corral.kafka.controller.throttles import applied, find_overflow, throttle_broker, throttle_topic
+from corral.kafka.controller.throttles import (
+    applied,
+    exclude_partitions,
+    find_overflow,
+    throttle_broker,
+    throttle_topic,
+)
 from corral.kafka.metadata.roster import BALANCED
 from corral.kafka.protocol.messages.cluster import DescribeLogDirsRequest, DescribeLogDirsResponse
 from corral.kafka.protocol.partitions import TopicPartition
@@ -47,6 +55,17 @@ class _PostponedError(Exception):
     """The cluster cannot be balanced now. The text says why."""
 
 
+@dataclass(slots=True)
+class _Execution:
+    """A plan that is being carried out."""
+
+    before: Plan
+    plan: Plan
+    queue: MoveQueue
+    idle_cancellations: int
+    running: list[TopicPartition] = field(default_factory=list)
+
+
 class AutoBalance:
     """The work of one controller's term."""
 
@@ -61,13 +80,13 @@ class AutoBalance:
         self._limited_log = RateLimitedLog(clock, log)
         self._open: dict[int, int] = {}
         self._due_ms: int | None = None
-        self._is_begun = False
+        self._execution: _Execution | None = None
 
     async def advance(self) -> None:
         """Take the next step, if one is due. Raises KeeperError, NotControllerError."""
         if (brokers := self._open_brokers()) != self._open:
             # Brokers that join one after the other get one plan.
-            self._open, self._is_begun = brokers, False
+            self._open, self._execution = brokers, None
             self._due_ms = self._clock.monotonic_ms() + self._controller.settings.auto_balance_delay_ms
         if self._due_ms is None or self._clock.monotonic_ms() < self._due_ms:
             return
@@ -76,11 +95,13 @@ class AutoBalance:
             self._due_ms = None
             return
         try:
-            if not self._is_begun:
-                await self._begin(joined)
-            # Moves that an operator has cancelled are not begun again.
-            elif not (await self._controller.submit(is_reassigning))[1]:
+            # A step that fails is followed by a new plan.
+            execution, self._execution = self._execution or await self._plan(joined), None
+            await self._step(execution)
+            self._execution = execution
+            if not execution.queue.waiting and not (await self._controller.submit(is_reassigning))[1]:
                 await self._finish(joined)
+                self._execution = None
         except _PostponedError as error:
             self._limited_log.warn("postponed", "the cluster is not balanced for brokers %s yet: %s", joined, error)
             self._due_ms = self._clock.monotonic_ms() + _RETRY_MS
@@ -100,7 +121,7 @@ class AutoBalance:
             known = await self._controller.zookeeper.get_children(BALANCED)
         return [broker for broker in self._open if str(broker) not in known]
 
-    async def _begin(self, joined: list[int]) -> None:
+    async def _plan(self, joined: list[int]) -> _Execution:
         # This also waits until the term has read all topics.
         if (await self._controller.submit(is_reassigning))[1]:
             raise _PostponedError("replicas are being moved")
@@ -111,12 +132,47 @@ class AutoBalance:
         if shortage := find_shortage(current, plan, sizes, free):
             raise _PostponedError(shortage)
         log.info("balancing the cluster for brokers %s: %d partitions change", joined, len(plan))
-        await self._throttle(current, plan)
+        brokers = {}
+        async for partition, replicas in in_turns(plan.items(), _PARTITION_US):
+            old, state = current[partition], self.cluster.newest_state(*partition)
+            adding = [broker for broker in replicas if broker not in old]
+            brokers[partition] = busy_brokers(old[0] if state is None else state.leader, adding)
+        limit = self._controller.settings.auto_balance_moves_per_broker
+        return _Execution(current, plan, MoveQueue(plan, brokers, sizes, limit), self.cluster.idle_cancellations)
+
+    async def _step(self, execution: _Execution) -> None:
+        """Begin further moves in place of those that have ended."""
+        if self._is_cancelled(execution):
+            execution.queue.waiting.clear()
+            return
+        running = []
+        ended: dict[str, list[int]] = {}
+        for partition in execution.running:
+            if (known := self.cluster.find(*partition)) is not None and known.assignment.is_reassigning:
+                running.append(partition)
+            else:
+                ended.setdefault(partition.topic, []).append(partition.partition)
+        if running and not ended:
+            return
+        execution.running = running
+        for name, indexes in ended.items():
+            if self.cluster.find(name, 0) is not None and exclude_partitions(self._configs[f"topics/{name}"], indexes):
+                await self._configs.update(f"topics/{name}", partial(_without_partitions, indexes))
+        plan = {partition: execution.plan[partition] for partition in await Turn().run(execution.queue.take(running))}
+        await self._throttle(execution.before, plan)
+        if self._is_cancelled(execution):
+            return
         for some in slices(plan, _PARTITIONS_AT_ONCE):
-            await self._controller.submit(partial(self._reassign, some, current, plan))
+            await self._controller.submit(partial(self._reassign, some, execution.before, plan))
             if any(self._target(partition) not in (None, plan[partition]) for partition in some):
                 raise _PostponedError("brokers or topics have changed, or a topic has too many moves at once")
-        self._is_begun = True
+        execution.running += plan
+
+    def _is_cancelled(self, execution: _Execution) -> bool:
+        """A move that an operator has cancelled or changed ends the whole plan."""
+        if self.cluster.idle_cancellations != execution.idle_cancellations:
+            return True
+        return any(self._target(partition) not in (None, execution.plan[partition]) for partition in execution.running)
 
     async def _healthy_replicas(self, running: Mapping[int, object]) -> Plan:
         """Moves would compete with replicas that catch up, and could not end without them."""
@@ -163,7 +219,10 @@ class AutoBalance:
         async for name, moves in in_turns(topics.items(), _TOPIC_US):
             if overflow := find_overflow(name, throttle_topic(self._configs[f"topics/{name}"], moves)):
                 raise _PostponedError(overflow)
-        for broker in list(self.cluster.brokers) if topics else ():
+        if not topics:
+            return
+        concerned = {broker for moves in topics.values() for _, old, adding in moves for broker in (*old, *adding)}
+        for broker in sorted(concerned):
             await self._configs.update(f"brokers/{broker}", of_broker)
         for name in topics:
             if self.cluster.find(name, 0) is not None:
@@ -186,3 +245,7 @@ class AutoBalance:
         for broker in joined:
             await self._controller.zookeeper.ensure(f"{BALANCED}/{broker}")
         log.info("the moves for brokers %s have ended", joined)
+
+
+def _without_partitions(indexes: list[int], config: Mapping[str, str]) -> dict[str, str]:
+    return applied(config, exclude_partitions(config, indexes))

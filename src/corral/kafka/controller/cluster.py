@@ -96,6 +96,8 @@ class Cluster:
         """How often the best log of all replicas was elected, because none was known to be complete."""
         self.unproven: list[PartitionKey] = []
         """The partitions of such elections, until the caller has logged them."""
+        self.idle_cancellations = 0
+        """How often a cancellation found no reassignment. It is meant for the moves that have not begun."""
         self._leaderless: dict[PartitionKey, None] = {}
         self._knows_elr_since = knows_elr_since
         self._allows_unclean = allows_unclean
@@ -373,6 +375,7 @@ class Cluster:
         current = known.assignment
         if target is None:
             if not current.is_reassigning:
+                self.idle_cancellations += 1
                 return ErrorCode.NO_REASSIGNMENT_IN_PROGRESS, None
             target = current.origin
         elif not target:

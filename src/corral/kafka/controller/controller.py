@@ -24,6 +24,7 @@ from corral.client import (
     TransactionError,
 )
 from corral.kafka.controller.cluster import Cluster
+from corral.kafka.controller.move_queue import MOVES_PER_BROKER, THROTTLED_RATE
 from corral.kafka.controller.reachability import Reachability
 from corral.kafka.controller.recovery_log import log_waiting
 from corral.kafka.controller.request_batch import LiveBroker
@@ -81,7 +82,10 @@ class ControllerSettings:
     auto_balance_enable: bool = setting("auto.balance.enable", Switch(), default=False)
     auto_balance_delay_ms: int = setting("auto.balance.delay.ms", Whole(0, LONG_MAX, decimal_only=True), 60_000)
     auto_balance_throttled_rate: int = setting(
-        "auto.balance.throttled.rate", Whole(1, LONG_MAX, decimal_only=True), 50 << 20
+        "auto.balance.throttled.rate", Whole(1, LONG_MAX, decimal_only=True), THROTTLED_RATE
+    )
+    auto_balance_moves_per_broker: int = setting(
+        "auto.balance.moves.per.broker", Whole(1, decimal_only=True), MOVES_PER_BROKER
     )
     controlled_shutdown_enable: bool = setting("controlled.shutdown.enable", Switch(), default=True)
     """Whether a broker that stops first gives the partitions that it leads to others."""

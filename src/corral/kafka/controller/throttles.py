@@ -48,6 +48,23 @@ def throttle_topic(config: Mapping[str, str], moves: Iterable[tuple[int, Sequenc
     }
 
 
+def exclude_partitions(config: Mapping[str, str], partitions: Iterable[int]) -> Changes:
+    """The changes for a topic after some moves. Listed replicas use up the rate even when they are in sync."""
+    ended = set(map(str, partitions))
+    changes: Changes = {}
+    for key in REPLICA_KEYS:
+        if _SEPARATOR in (listed := _items(config.get(key, ""))):
+            start = listed.index(_SEPARATOR) + 1
+            kept = [item for item in listed[start:] if item.partition(":")[0] not in ended]
+            changes[key] = ",".join(listed[:start] + kept if kept else listed[: start - 1]) or None
+    return changes
+
+
+def lists_all(config: Mapping[str, str], changes: Changes) -> bool:
+    """Whether the config of a topic has all replicas that some changes list."""
+    return all(set(_items(config.get(key, ""))).issuperset(_items(value or "")) for key, value in changes.items())
+
+
 def find_overflow(topic: str, changes: Changes) -> str:
     """Why a topic cannot have these changes; empty if it can. No request or response can carry a longer value."""
     if all(len(value or "") <= STRING_BYTES_MAX for value in changes.values()):

@@ -7,10 +7,11 @@ import pytest
 
 from corral.kafka.admin.cluster import describe_cluster
 from corral.kafka.admin.configs import ConfigResource, ConfigType, alter_configs
+from corral.kafka.admin.executor import PlanExecutor
 from corral.kafka.admin.membership import cordon, unregister_broker
-from corral.kafka.admin.moves import begin_moves, cancel_moves, confirm_moves
+from corral.kafka.admin.moves import begin_moves, cancel_moves, confirm_moves, end_automatic_plan
 from corral.kafka.admin.rebalancing import PlanError, plan_balance, plan_drain, plan_topics
-from corral.kafka.admin.replicas import Reassignment, list_reassignments
+from corral.kafka.admin.replicas import Reassignment, alter_reassignments, list_reassignments
 from corral.kafka.admin.throttle import Throttle
 from corral.kafka.client.client import KafkaClient
 from corral.kafka.client.properties import ClientProperties
@@ -81,6 +82,57 @@ async def test_a_throttle_outlives_its_command_but_not_its_moves(tmp_path):
         await until(lambda: configs(cluster) == before)
 
 
+async def test_few_moves_run_at_once_through_an_interruption_and_a_failover(tmp_path):
+    async with broker_cluster(tmp_path, **SMALL_FETCHES) as cluster, connect(cluster) as client:
+        await fill(cluster, 15, 1)
+        for _ in range(2):
+            executor = PlanExecutor(await plan_drain(client, [3]), Throttle(), 500, 2)
+            await executor.begin(client)
+            assert (len(executor.left), len(await list_reassignments(client))) == (5, 2)
+        await cluster.kill(1, session_ends=True)
+        await executor.advance(client)
+        await cluster.start(1)
+        for _ in range(100):
+            await asyncio.sleep(1)
+            await executor.advance(client)
+            if not executor.left:
+                break
+            moving = {str(partition.partition) for partition in await list_reassignments(client)}
+            await cluster.controller.member.entity_configs.refresh("topics/t")
+            throttled = {item.split(":")[0] for item in configs(cluster)["topics/t"][REPLICA_KEYS[1]].split(",")[1:]}
+            assert moving <= throttled
+            assert len(throttled) <= 2
+        assert 3 not in await replica_counts(client)
+        await until(lambda: not configs(cluster))
+
+
+@pytest.mark.parametrize("is_cancelled", [True, False])
+async def test_a_plan_does_not_undo_what_an_operator_has_done(tmp_path, is_cancelled):
+    async with broker_cluster(tmp_path, **SMALL_FETCHES) as cluster, connect(cluster) as client:
+        await fill(cluster, 6, 1)
+        executor = PlanExecutor(await plan_drain(client, [3]), Throttle(), 500, 1)
+        await executor.begin(client)
+        (running,) = await list_reassignments(client)
+        (waiting,) = executor.left.keys() - {running}
+        (await alter_reassignments(client, {running: None} if is_cancelled else {waiting: [1, 2, 3]})).complete()
+        await asyncio.sleep(30)
+        with pytest.raises(PlanError, match="changed"):
+            await executor.advance(client)
+        assert not await list_reassignments(client)
+
+
+async def test_the_automatic_balance_can_be_ended_between_two_moves(tmp_path):
+    settings = {"auto_balance_enable": "true", "auto_balance_delay_ms": 2000}
+    settings |= {"auto_balance_moves_per_broker": 1, **SMALL_FETCHES}
+    async with broker_cluster(tmp_path, 1, **settings) as cluster, connect(cluster) as client:
+        await fill(cluster, 6, 1)
+        await cluster.start(2)
+        await until(lambda: sum(cluster.brokers[2].replicas.find("t", index) is not None for index in range(6)) == 2)
+        await end_automatic_plan(client)
+        await asyncio.sleep(15)
+        assert await replica_counts(client) == {1: 4, 2: 2}
+
+
 async def test_the_last_copy_stays_and_a_drained_broker_stays_empty(tmp_path, caplog):
     async with broker_cluster(tmp_path) as cluster, connect(cluster) as client:
         await fill(cluster, 3, 2)
@@ -116,12 +168,12 @@ async def test_the_last_copy_stays_and_a_drained_broker_stays_empty(tmp_path, ca
 
 async def test_the_next_controller_finishes_the_balance_for_a_new_broker(tmp_path):
     settings = {"auto_balance_enable": "true", "auto_balance_delay_ms": 2000, "auto_balance_throttled_rate": 1000}
-    settings |= {"auto_leader_rebalance_enable": "false", **SMALL_FETCHES}
+    settings |= {"auto_leader_rebalance_enable": "false", "auto_balance_moves_per_broker": 1, **SMALL_FETCHES}
     async with broker_cluster(tmp_path, 2, **settings) as cluster, connect(cluster) as client:
         await fill(cluster, 3, 2)
         await cluster.start(3)
         await asyncio.sleep(6)
-        assert len(await list_reassignments(client)) == 2
+        assert len(await list_reassignments(client)) == 1
         await cluster.kill(1, session_ends=True)
         await until(lambda: cluster.controller)
         await cluster.start(1)

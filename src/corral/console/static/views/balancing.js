@@ -10,9 +10,10 @@ import { bar, many } from "./parts.js";
 /** @typedef {{id: number, rack: string | null, now: Load, later: Load}} Broker */
 /** @typedef {{name: string, from: number[], to: number[], bytes: number}} Move */
 /** @typedef {Record<"partitions" | "replicas" | "bytes", number> & {warnings: string[], brokers: Broker[], moves: Move[]}} Plan */
-/** @typedef {{partitions: number, done: number, total: number, silent: number[], cordoned: number[]}} Progress */
+/** @typedef {{partitions: number, done: number, total: number, silent: number[], cordoned: number[], problem: string}} Progress */
 
 const THROTTLE_MB = 50;
+const MOVES_PER_BROKER = 5;
 
 /** @param {Plan} plan */
 function showPlan(plan) {
@@ -55,6 +56,7 @@ function planDialog(address, drain) {
   /** @param {(begun?: boolean) => void} close */
   const content = (close) => {
     const rate = h("input", { type: "number", min: 0.001, step: "any", value: THROTTLE_MB });
+    const atOnce = h("input", { type: "number", min: 1, required: true, value: MOVES_PER_BROKER });
     const go = h("button.main", { disabled: true }, drain.length ? "Drain" : "Balance");
     const plan = post(address, { drain, only_check: true }).then((found) => {
       go.disabled = false;
@@ -64,9 +66,8 @@ function planDialog(address, drain) {
     const begin = async (event) => {
       event.preventDefault();
       go.disabled = true;
-      const begun = await attempt(() =>
-        post(address, { drain, throttle: rate.value ? Math.round(rate.value * 1e6) : null }),
-      );
+      const throttle = rate.value ? Math.round(rate.value * 1e6) : null;
+      const begun = await attempt(() => post(address, { drain, throttle, moves_per_broker: Number(atOnce.value) }));
       go.disabled = false;
       if (!begun) return;
       for (const warning of begun.warnings) say(warning, "error");
@@ -77,6 +78,7 @@ function planDialog(address, drain) {
       { onsubmit: begin },
       later(plan),
       field("Throttle, MB/s", rate, "What each broker may send and receive for the moves. Empty: no limit."),
+      field("Moves per broker", atOnce, "How many partitions each broker may send or receive at a time."),
       h(".buttons", h("button", { type: "button", onclick: () => close() }, "Cancel"), go),
     );
   };
@@ -109,8 +111,10 @@ export class Balancing {
       const progress = await get(this.address);
       this.cordoned = progress.cordoned;
       this.mostBytes = progress.partitions ? Math.max(this.mostBytes, progress.total) : 0;
-      fill(this.element, progress.partitions > 0 && this.showProgress(progress));
-      if (hadBegun && !progress.partitions) {
+      const stopped = `▲ The moves have stopped: ${progress.problem}. Balance or drain again to continue.`;
+      const problem = progress.problem !== "" && h("p.bad", stopped);
+      fill(this.element, problem, progress.partitions > 0 && this.showProgress(progress));
+      if (hadBegun && !progress.partitions && !problem) {
         await post(`${this.address}/finish`);
         this.hasBegun = false;
         say("The moves have ended.");

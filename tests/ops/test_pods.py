@@ -1,4 +1,4 @@
-"""For how long a deleted pod of the Helm chart keeps serving."""
+"""For how long a deleted pod of the Helm chart keeps serving, and which Job ends a cordon."""
 
 from __future__ import annotations
 
@@ -7,8 +7,12 @@ from unittest import mock
 
 import pytest
 
-from corral.ops.pods import stopping
+from corral.kafka.admin.membership import cordon
+from corral.kafka.admin.rebalancing import survey_cluster
+from corral.ops.pods import scaling, stopping
 from corral.ops.pods.api import KubernetesApi, Pod, StatefulSet
+from corral.testing import Cluster
+from tests.support.waiting import PATIENT_BROKERS, wait_until
 
 LIMIT_S = 1000
 UNSAFE = {"/safe-to-stop?lenient": "no quorum"}
@@ -47,3 +51,26 @@ def test_the_wait_before_a_stop(monkeypatch, replicas, earlier, failing, obstacl
     found = guard.wait(LIMIT_S, print, lambda: sum(pauses), pauses.append)
     assert found is None if obstacle is None else found.endswith(obstacle)
     assert sum(pauses) == pytest.approx(waited_s, abs=5)
+
+
+def test_a_cordon_ends_before_an_upgrade_and_never_after_it(monkeypatch, tmp_path):
+    api, credentials = mock.Mock(KubernetesApi), mock.Mock(scaling.Credentials)
+    monkeypatch.setattr(scaling, "KubernetesApi", lambda _: api)
+    monkeypatch.setattr(scaling, "Credentials", lambda _: credentials)
+    credentials.users.return_value = {}
+    credentials.write_kafka_client.return_value = file = tmp_path / "client.properties"
+    jobs = scaling.Scaling({"CORRAL_THROTTLE": "1"}, print)
+    # An upgrade has to work while the cluster is down.
+    api.stateful_set.return_value = StatefulSet(2, False, "", ready=0)
+    jobs.prepare(2)
+    api.stateful_set.return_value = StatefulSet(2, True, "", ready=2)
+    with Cluster(brokers=1, properties=PATIENT_BROKERS) as cluster:
+        file.write_text(f"bootstrap.servers={cluster.address}")
+        # The ids of this cluster begin at 1, so pod 0 never comes.
+        monkeypatch.setattr(jobs, "_wait_for_pods", lambda _: True)
+        jobs._call(lambda client: cordon(client, [1]))
+        wait_until(lambda: jobs._call(survey_cluster).cordoned)
+        jobs.finish(2, balances=True)
+        assert jobs._call(survey_cluster).cordoned == {1}
+        jobs.prepare(2)
+        wait_until(lambda: not jobs._call(survey_cluster).cordoned)

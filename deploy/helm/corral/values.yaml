@@ -50,6 +50,8 @@ kafka:
     enabled: true
     # The bytes per second and broker for balancing and draining.
     throttle: 50000000
+    # How many partitions each broker may send or receive at a time.
+    movesPerBroker: 5
   external:
     enabled: false
     # LoadBalancer or NodePort. Each broker gets a Service, and one more is for bootstrapping.

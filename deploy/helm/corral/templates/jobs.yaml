@@ -1,6 +1,7 @@
 {{- if .Values.kafka.enabled }}
 {{- $kafka := .Values.kafka }}
 {{- $env := dict "CORRAL_STATEFUL_SET" (print (include "corral.name" .) "-kafka") "CORRAL_THROTTLE" $kafka.balance.throttle }}
+{{- $_ := set $env "CORRAL_MOVES_PER_BROKER" $kafka.balance.movesPerBroker }}
 {{- $brokers := toString $kafka.replicas }}
 {{- /* If the drain fails, Helm changes nothing. So no pod is removed while its broker has replicas. */}}
 {{- $drain := dict "hook" "pre-upgrade,pre-rollback" "account" "drain" "args" (list "pod" "drain" "--brokers" $brokers) }}

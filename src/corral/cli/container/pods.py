@@ -57,7 +57,7 @@ def _log(text: str) -> None:
 @pod.command()
 @_brokers_option
 def drain(brokers: int) -> None:
-    """Move all replicas away from the brokers that an upgrade will remove."""
+    """Move all replicas away from the brokers that an upgrade will remove, and uncordon those that it keeps."""
     from corral.ops.pods.scaling import Scaling
 
     Scaling(os.environ, click.echo).prepare(brokers)

@@ -27,6 +27,7 @@ class StatefulSet(NamedTuple):
     replicas: int
     is_rolled_out: bool
     selector: str
+    ready: int = 0
 
 
 class Pod(NamedTuple):
@@ -56,6 +57,7 @@ class KubernetesApi:
             0 if "deletionTimestamp" in metadata else spec["replicas"],
             status.get("observedGeneration") == metadata["generation"] and counts == {spec["replicas"]},
             ",".join(f"{name}={value}" for name, value in spec["selector"]["matchLabels"].items()),
+            status.get("readyReplicas", 0),
         )
 
     def is_namespace_terminating(self) -> bool:

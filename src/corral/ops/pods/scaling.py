@@ -10,7 +10,9 @@ from collections import Counter
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from corral.kafka.admin.cluster import describe_cluster
+from corral.kafka.admin.cluster import describe_cluster, describe_log_dirs
+from corral.kafka.admin.membership import uncordon
+from corral.kafka.admin.moves import cancel_moves, moves_from
 from corral.kafka.admin.rebalancing import survey_cluster
 from corral.kafka.admin.users import set_password
 from corral.kafka.client.client import KafkaClient
@@ -30,6 +32,8 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 _ROLLOUT_S: Final = 86400.0
+_SHARE_MIN: Final = 0.9
+"""Of the mean number of replicas. It is high, so that the next Job continues a balance that was interrupted."""
 
 
 class Scaling:
@@ -38,7 +42,9 @@ class Scaling:
     def __init__(self, environment: Mapping[str, str], report: Callable[[str], None]) -> None:
         self._api = KubernetesApi(environment)
         self._credentials = Credentials(environment)
-        self._throttle = ("--throttle", environment["CORRAL_THROTTLE"])
+        self._limits = ["--throttle", environment["CORRAL_THROTTLE"]]
+        if moves := environment.get("CORRAL_MOVES_PER_BROKER"):
+            self._limits += ["--moves-per-broker", moves]
         self._report = report
 
     @cached_property
@@ -49,11 +55,32 @@ class Scaling:
     def prepare(self, brokers: int) -> None:
         """Before an upgrade. One that removes no pod does not need the cluster, so it can repair one that is down."""
         try:
-            if self._api.is_configured and self._api.stateful_set().replicas <= brokers:
-                return
+            pods = self._api.stateful_set() if self._api.is_configured else None
         except FileNotFoundError:
             return
-        self._drain(brokers)
+        # Not in finish: that Job can outlive its upgrade by hours, and would then end the cordon of a later drain.
+        if pods is None or pods.ready:
+            try:
+                self._call(
+                    lambda client: self._end_cordons(client, brokers if pods is None else pods.replicas, brokers)
+                )
+            except (OpsError, OSError) as error:
+                self._report(f"cordons stay as they are: {error}")
+        if pods is None or pods.replicas > brokers:
+            self._drain(brokers)
+
+    async def _end_cordons(self, client: KafkaClient, pods: int, brokers: int) -> None:
+        """A scale-down that was given up has cordoned the last brokers. Other cordons are the operator's."""
+        running = (await describe_cluster(client, with_topics=False)).brokers
+        directories, _ = (await describe_log_dirs(client, running, ())).split()
+        cordoned = {broker for broker, disks in directories.items() if all(disk.is_cordoned for disk in disks)}
+        kept = list(itertools.takewhile(cordoned.__contains__, reversed(range(min(pods, brokers)))))
+        # `kubectl scale` removes a pod without unregistering its broker, which would return with its cordon.
+        kept += sorted((await _known_brokers(client)).intersection(range(pods, brokers)))
+        if kept:
+            await cancel_moves(client, await moves_from(client, kept))
+            await uncordon(client, kept)
+            self._report(f"brokers {sorted(kept)} may get replicas again")
 
     def drain_if_used(self, brokers: int) -> None:
         """Before a pod goes for good. After :meth:`prepare` nothing is left to do."""
@@ -68,19 +95,20 @@ class Scaling:
             return
         self._call(self._set_passwords)
         if gone := self._surplus(brokers):
-            self._command("remove-broker", *_id_option(gone))
+            self._command("remove-broker", *_id_option(gone), *self._limits)
         survey = self._call(survey_cluster)
-        # A scale-down that was given up has cordoned the last brokers. Other cordons are the operator's.
-        if kept := list(itertools.takewhile(survey.cordoned.__contains__, reversed(range(brokers)))):
-            self._command("drain", *_id_option(kept), "--cancel")
+        if brokers - 1 in survey.cordoned:
+            self._report(f"broker {brokers - 1} is cordoned, as in a scale-down, so the cluster is not balanced")
+            return
         counts = Counter(itertools.chain.from_iterable(survey.replicas.values()))
         fewest = min((counts[broker] for broker in range(brokers) if broker not in survey.cordoned), default=0)
-        if balances and (kept or fewest < counts.total() / brokers / 2):
-            self._command("balance", *self._throttle)
+        mean = counts.total() / brokers
+        if balances and fewest < max(mean / 2, int(mean * _SHARE_MIN)):
+            self._command("balance", *self._limits)
 
     def _drain(self, brokers: int) -> None:
         if leaving := self._surplus(brokers):
-            self._command("drain", *_id_option(leaving), *self._throttle)
+            self._command("drain", *_id_option(leaving), *self._limits)
 
     def _surplus(self, brokers: int) -> list[int]:
         return [broker for broker in self._call(_known_brokers) if broker >= brokers]

@@ -18,11 +18,11 @@ from corral.cli.messaging.copying import Limits, carry_out_in_turn
 from corral.cli.messaging.reassign import parse_ids, take_back
 from corral.cli.options import dry_run_option, existing_file, json_option
 from corral.cli.output import TERMINAL, print_rows, report_errors
+from corral.kafka.admin.executor import MOVES_PER_BROKER, THROTTLED_RATE
 from corral.kafka.admin.membership import await_broker, cordon, refuse_voters, uncordon, unregister_broker, used_ids
 from corral.kafka.admin.moves import elect_preferred, end_automatic_plan, moves_from
 from corral.kafka.admin.rebalancing import plan_balance, plan_drain
 from corral.kafka.admin.replicas import list_reassignments
-from corral.kafka.controller.move_queue import MOVES_PER_BROKER, THROTTLED_RATE
 from corral.ops.cluster.broker_list import BrokerList
 from corral.ops.cluster.control import report, start_all
 from corral.ops.reporter import counted

@@ -9,12 +9,12 @@ from corral.console.api import api
 from corral.console.audit import audit
 from corral.console.errors import ConsoleError
 from corral.kafka.admin.cluster import describe_log_dirs
+from corral.kafka.admin.executor import MOVES_PER_BROKER, THROTTLED_RATE
 from corral.kafka.admin.membership import cordon, uncordon
 from corral.kafka.admin.moves import Sizes, cancel_moves, elect_preferred, end_automatic_plan, moves_from
 from corral.kafka.admin.rebalancing import PlanError, plan_balance, plan_drain
 from corral.kafka.admin.replicas import list_reassignments
 from corral.kafka.admin.throttle import Throttle
-from corral.kafka.controller.move_queue import MOVES_PER_BROKER, THROTTLED_RATE
 from corral.system.http.users import Role
 from corral.system.settings.values import INT_MAX, LONG_MAX
 

@@ -8,7 +8,7 @@ from corral.kafka.admin.moves import begin_moves, confirm_moves, replicas_of
 from corral.kafka.admin.rebalancing import PlanError
 from corral.kafka.admin.replicas import list_reassignments
 from corral.kafka.client.errors import ClientError
-from corral.kafka.controller.move_queue import MoveQueue, busy_brokers
+from corral.kafka.controller.move_queue import MOVES_PER_BROKER, THROTTLED_RATE, MoveQueue, busy_brokers
 from corral.system.turns import Turn
 
 if TYPE_CHECKING:
@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from corral.kafka.client.client import KafkaClient
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.system.backoff import Backoff
+
+__all__ = ["MOVES_PER_BROKER", "POLL_MAX_S", "POLL_S", "THROTTLED_RATE", "PlanExecutor"]
 
 POLL_S: Final = 0.05
 POLL_MAX_S: Final = 2.0

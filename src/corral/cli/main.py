@@ -3,12 +3,14 @@
 A subcommand is imported when it is used, so that a server does not wait for the import of the tools.
 """
 
+import gc
 import importlib
 import io
 import os
 import sys
 from collections.abc import Mapping
-from typing import Any, Final, NamedTuple
+from types import ModuleType
+from typing import Any, ClassVar, Final, NamedTuple
 
 import click
 
@@ -85,12 +87,25 @@ SECTIONS: Final = {
 """All subcommands, in the order of the help. In its module a command has the same name, with _ for -."""
 
 
+def _import_for_good(module: str) -> ModuleType:
+    """Modules are never garbage. Examining them, also at the exit, would take a fifth of a short command's time."""
+    gc.disable()
+    try:
+        return importlib.import_module(module)
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
 class Subcommands(click.Group):
     """A group that imports a command when it is used.
 
     Args:
         sections: the subcommands, under the headings of the list that the help shows.
     """
+
+    owns_process: ClassVar[bool] = False
+    """False while another program calls the commands. Its garbage collector is then left alone."""
 
     def __init__(self, *args: Any, sections: Mapping[str, Mapping[str, Subcommand]], **attributes: Any) -> None:
         super().__init__(*args, **attributes)
@@ -105,7 +120,8 @@ class Subcommands(click.Group):
         """The command with a name; None if there is no such command."""
         if cmd_name not in self._subcommands:
             return None
-        command = getattr(importlib.import_module(self._subcommands[cmd_name].module), cmd_name.replace("-", "_"))
+        load = _import_for_good if Subcommands.owns_process else importlib.import_module
+        command = getattr(load(self._subcommands[cmd_name].module), cmd_name.replace("-", "_"))
         assert isinstance(command, click.Command)
         apply_vocabulary(command, (cmd_name,) if self.name == "corral" else (self.name or "", cmd_name))
         return command
@@ -167,6 +183,7 @@ def main() -> None:
     if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.encoding.lower() != "utf-8":
         # A terminal that cannot show a character shows its number.
         sys.stdout.reconfigure(errors="backslashreplace")
+    Subcommands.owns_process = True
     try:
         corral(prog_name="corral")
     finally:

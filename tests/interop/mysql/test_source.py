@@ -126,10 +126,10 @@ def test_the_position_of_another_session_is_not_taken_for_that_of_a_read(mariadb
         assert source.read_exactly(list)[1].offset == 5
 
 
-def test_an_old_file_that_was_deleted_by_hand_stops_nothing(mariadb, mysql, tmp_path):
+def test_an_old_file_that_was_deleted_by_hand_stops_nothing(mariadb, mysql):
     create_family(mariadb, "tidied")
     oldest = mariadb.directory / mariadb.run("FLUSH BINARY LOGS", "SHOW BINARY LOGS")[0][0]
-    moved = oldest.rename(tmp_path / "binlog")
+    moved = oldest.rename(oldest.with_name("moved"))
     try:
         with Task(mariadb, mysql, "tidied", include=("tidied",)) as task:
             task.catch_up()

@@ -9,6 +9,7 @@ import socket
 import subprocess
 import tempfile
 import time
+import uuid
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
@@ -54,6 +55,12 @@ def _template(kind: str) -> Path:
     return template
 
 
+def _data_directory(wanted: Path) -> Path:
+    """``CORRAL_DATABASE_FILES`` names a faster place, such as a tmpfs. A test that has mounted a disk keeps it."""
+    faster = os.environ.get("CORRAL_DATABASE_FILES")
+    return Path(faster, uuid.uuid4().hex) if faster and not wanted.parent.is_mount() else wanted
+
+
 class Database:
     """A server. Start it with ``with``; it can be killed and started again on the same port."""
 
@@ -72,7 +79,7 @@ class Database:
         self._within = list(within)
         self.kind = kind
         self.is_mariadb = kind == "mariadb"
-        self.directory = directory
+        self.directory = _data_directory(directory)
         self.port = free_port()
         self._server_id = server_id
         self._options = list(options)
@@ -174,7 +181,8 @@ class Database:
 
     def run(self, *statements: str) -> Any:
         """Run statements. Returns the rows of the last one."""
-        connection = self.connect()
+        # Tests poll with this, and a TLS handshake costs many times as much as their queries.
+        connection = self.connect(ssl_disabled=True)
         with connection, connection.cursor() as cursor:
             for statement in statements:
                 cursor.execute(statement)

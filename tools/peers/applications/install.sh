@@ -6,7 +6,7 @@ readonly applications="$peers/applications" manifests=tools/peers/applications
 install_application_jars() { # names
   local name
   for name in "$@"; do
-    MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}" install_jars "$manifests/$name/pom.xml" "$applications/$name"
+    install_jars "$manifests/$name/pom.xml" "$applications/$name"
   done
 }
 

@@ -52,8 +52,8 @@ def copying(source: Database, target: Database, name: str, log: Path) -> Iterato
     ("kinds", "seed"),
     [
         (("mariadb", "mariadb"), 1),
-        pytest.param(("mysql-8.0", "mysql-8.0"), 2, marks=pytest.mark.soak),
-        pytest.param(("mysql-5.7", "mariadb"), 3, marks=pytest.mark.soak),
+        (("mysql-8.0", "mysql-8.0"), 2),
+        (("mysql-5.7", "mariadb"), 3),
     ],
 )
 def test_kills_lose_and_repeat_nothing(kinds: tuple[str, str], seed: int, tmp_path: Path) -> None:

@@ -13,9 +13,11 @@ from corral.kafka.client.reading import fetch
 from corral.kafka.client.reading.events import OpenTransactionError, StalledError
 from corral.kafka.client.reading.fetch import ReadOptions, reading
 from corral.kafka.client.reading.walking import committed_records, walk
+from corral.kafka.copying.reading import find_other
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.records.batch import Record
 from corral.testing import Cluster
+from tests.support.kafka import random_cluster
 
 pytestmark = pytest.mark.virtual_time
 
@@ -98,3 +100,16 @@ async def test_an_open_transaction_ends_a_walk_unless_all_must_be_settled(kafka_
         assert [offset async for offset, _ in walk(client, *FIRST)] == [0]
         with pytest.raises(OpenTransactionError, match="since offset 1"):
             _ = [offset async for offset, _ in walk(client, *FIRST, settled=True)]
+
+
+async def test_a_search_passes_the_end_of_a_compacted_log_that_has_no_batch(kafka_broker, monkeypatch):
+    async def lengthen(_, results):
+        await asyncio.sleep(1)
+        results[0].high_watermark = results[0].last_stable_offset = 3
+
+    kafka_broker.create_topic("t", cleanup_policy="compact")
+    change_responses(monkeypatch, lengthen)
+    async with random_cluster.client_of(kafka_broker) as client:
+        await produce_record(client, FIRST, RECORD)
+        assert await find_other(client, FIRST, 0, 3, lambda _: False) == 0
+        assert await find_other(client, FIRST, 0, 3, lambda _: True) is None

@@ -125,7 +125,9 @@ def test_only_heavy_batches_are_checked_in_a_thread(tmp_path: Path, monkeypatch:
     noise = random.Random(1).randbytes(300_000)
 
     async def test() -> None:
-        async with running_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
+        # Otherwise the threads in C would check these batches whenever the process is busy.
+        broker = running_broker(tmp_path, num_network_threads=0)
+        async with broker as services, await KafkaConnection.open(services) as client:
             await client.create_topic("t", len(Codec), retention_ms=-1)
             for offset, size in enumerate((10, 20_000, 100_000, 300_000)):
                 batches = [packed(record(0, value=noise[:size]), codec=codec) for codec in Codec]

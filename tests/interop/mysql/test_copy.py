@@ -409,7 +409,7 @@ def test_readers_see_whole_transactions_in_order(pair: tuple[Database, Database]
             while cursor.nextset():
                 pass
     seen = 0
-    with task, target.connect() as connection, connection.cursor() as cursor:
+    with task.still_starting(), target.connect() as connection, connection.cursor() as cursor:
         while seen < 400 and task.error is None:
             cursor.execute(
                 "SELECT (SELECT SUM(amount) FROM bank.accounts), (SELECT COUNT(*) FROM bank.even) + (SELECT COUNT(*)"
@@ -526,7 +526,7 @@ def test_the_copy_equals_the_servers_own_replica(pair: tuple[Database, Database]
                 target.run("SET foreign_key_checks = 0", f"DROP TABLE {name}_copy.parent")
             # Each run ends wherever it is, as if it were killed: the first ones during the first copy.
             for _ in range(5):
-                with task:
+                with task.still_starting():
                     for _ in range(chance.randint(10, 30)):
                         workload.step()
                     assert task.error is None, task.error

@@ -398,7 +398,7 @@ def test_a_change_outlives_the_run_that_began_it(shop: Shop) -> None:
         store.take_over(connection, has_filters=False)
         store.begin_schema_change(connection)
         assert query(connection, "SELECT @@wait_timeout") == ((b"40",),)
-        with task:
+        with task.still_starting():
             waiting = "SELECT 1 FROM information_schema.processlist WHERE state = 'User lock'"
             wait_until(lambda: cursor.execute(waiting), limit_s=LIMIT_S)
             with pytest.raises(ReplacedError):

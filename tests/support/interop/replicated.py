@@ -15,6 +15,7 @@ from corral.mysql.schema.selection import Selection
 from corral.mysql.servers import Address
 from corral.mysql.settings import TaskSettings
 from tests.support.interop.databases import PASSWORD
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from types import TracebackType
@@ -44,7 +45,10 @@ class Memory:
 
 
 class Task:
-    """Runs while the ``with`` block does. It can be started again."""
+    """Runs while the ``with`` block does. It can be started again.
+
+    The block begins when the task has passed its checks and stored its position, or has failed.
+    """
 
     def __init__(self, source: Database, target: Database, name: str, **options: Any) -> None:
         self.source, self.target = source, target
@@ -54,6 +58,7 @@ class Task:
         self.error: Exception | None = None
         self._start: Position | None = None
         self._skips = False
+        self._awaits_start = True
         self.snapshots: list[str] = []
         self.notes: Any = None
 
@@ -67,6 +72,11 @@ class Task:
         self._skips = True
         return self
 
+    def still_starting(self) -> Self:
+        """Begin the next block at once, to watch or disturb the start."""
+        self._awaits_start = False
+        return self
+
     def __enter__(self) -> Self:
         self.error = None
         self._replication = run_class(self.settings)(
@@ -76,7 +86,17 @@ class Task:
         self._start, self._skips = None, False
         self._thread = threading.Thread(target=self._run)
         self._thread.start()
+        awaits_start, self._awaits_start = self._awaits_start, True
+        try:
+            wait_until(lambda: not awaits_start or self._is_past_start(), "the task starts", LIMIT_S)
+        except BaseException:
+            self.__exit__(None, None, None)
+            raise
         return self
+
+    def _is_past_start(self) -> bool:
+        """A run from topics has no pipeline. One from an idle database reports only after a second."""
+        return any(each is not None for each in (self._replication._pipeline, self.status, self.error))
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None

@@ -17,10 +17,17 @@ from corral.system.settings.sources import Entry, Layer
 from corral.zookeeper.server.config import ServerConfig
 from corral.zookeeper.server.server import Server
 from tests.support.kafka.running_broker import KafkaConnection
+from tests.support.ports import free_port
 from tests.support.waiting import until
 from tests.support.zookeeper.forced_faults import FaultyClient
 
 PATIENCE_S: Final = 90.0
+
+
+def know_each_other(brokers: dict[int, Broker]) -> bool:
+    """Whether each names all brokers and a controller. The first ones hear of the last one only after its start."""
+    views = [each.metadata for each in brokers.values()]
+    return all(view.brokers.keys() == brokers.keys() and view.controller_id in brokers for view in views)
 
 
 class BrokerCluster:
@@ -43,7 +50,7 @@ class BrokerCluster:
         texts: dict[str, Any] = {
             "broker.id": broker_id,
             "zookeeper.connect": f"127.0.0.1:{self.coordination.port}",
-            "listeners": f"PLAINTEXT://127.0.0.1:{self.ports.get(broker_id, 0)}",
+            "listeners": f"PLAINTEXT://127.0.0.1:{self.ports.get(broker_id) or free_port()}",
             "log.dirs": self.directory / f"logs-{broker_id}",
             "offsets.topic.num.partitions": 1,
             "transaction.state.log.num.partitions": 1,
@@ -142,6 +149,7 @@ async def broker_cluster(directory: Path, brokers: int = 3, **settings: object) 
     try:
         for broker_id in range(1, brokers + 1):
             await cluster.start(broker_id)
+        await until(lambda: know_each_other(cluster.brokers))
         yield cluster
     finally:
         for broker_id in list(cluster.brokers):

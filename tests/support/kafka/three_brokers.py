@@ -13,6 +13,9 @@ from corral.kafka.server.config.reading import read
 from corral.system.settings.sources import Entry, Layer
 from corral.zookeeper.server.config import from_properties
 from corral.zookeeper.server.server import Server
+from tests.support.kafka.broker_cluster import know_each_other
+from tests.support.ports import free_port
+from tests.support.waiting import until
 
 PATIENCE_S: Final = 90.0
 SETTINGS: Final = {
@@ -34,7 +37,7 @@ class Brokers:
         self._zookeeper_port = zookeeper_port
         self._settings = SETTINGS | settings
         self._sessions: dict[int, client.Client] = {}
-        self._ports = dict.fromkeys((1, 2, 3), 0)
+        self._ports = {broker_id: free_port() for broker_id in (1, 2, 3)}
         self.running: dict[int, Broker] = {}
 
     def __getitem__(self, broker_id: int) -> Broker:
@@ -57,7 +60,6 @@ class Brokers:
         broker = Broker(config, session)
         await broker.start()
         self._sessions[broker_id] = session
-        self._ports[broker_id] = broker.port
         self.running[broker_id] = broker
         return broker
 
@@ -96,6 +98,7 @@ async def three_brokers(directory: Path, **settings: object) -> AsyncIterator[Br
     try:
         for broker_id in (1, 2, 3):
             await brokers.start(broker_id)
+        await until(lambda: know_each_other(brokers.running))
         yield brokers
     finally:
         await brokers.stop()

@@ -1,6 +1,6 @@
 """The default timeouts of servers and clients on the real clock: long enough for a host that stalls.
 
-Tests on ``virtual_time`` keep the defaults that users get. With ``short_timeouts`` only the servers keep theirs.
+Tests on ``virtual_time`` keep the defaults that users get.
 """
 
 from __future__ import annotations
@@ -17,8 +17,9 @@ from tests.event_loops import is_virtual
 from tests.support.waiting import PATIENT_BROKERS, PATIENT_MEMBERS, SHORTEST_S
 
 _PATIENT_CLIENTS: Final = {"session_timeout": float(SHORTEST_S), "connect_timeout": float(SHORTEST_S)}
-_OF_SERVERS: Final = [(CLUSTER_DEFAULTS, PATIENT_BROKERS), (ENSEMBLE_DEFAULTS, PATIENT_MEMBERS)]
-_OF_CLIENTS: Final = [
+_RAISED: Final = [
+    (CLUSTER_DEFAULTS, PATIENT_BROKERS),
+    (ENSEMBLE_DEFAULTS, PATIENT_MEMBERS),
     (client.connect.__kwdefaults__, _PATIENT_CLIENTS),
     (sync.connect.__kwdefaults__, _PATIENT_CLIENTS),
 ]
@@ -32,8 +33,8 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
     """Not a fixture, because servers for a whole file start before the fixtures of a test."""
     with pytest.MonkeyPatch.context() as patch:
-        if item.path.parent.name == "e2e" and not is_virtual(item):
-            for defaults, patient in _OF_CLIENTS + ([] if item.get_closest_marker("short_timeouts") else _OF_SERVERS):
+        if (item.path.parent.name == "e2e" or item.get_closest_marker("interop")) and not is_virtual(item):
+            for defaults, patient in _RAISED:
                 for key, value in patient.items():
                     patch.setitem(defaults, key, value)
         return (yield)

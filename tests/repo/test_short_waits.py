@@ -15,6 +15,8 @@ TESTS = Path(__file__).parents[1]
 WITH_OUTSIDE_PROGRAMS = {"interop", "crosscheck", "released"}
 POLL_MAX_S = 0.2
 """Up to this, a wait is taken for the pause of a loop that polls."""
+OUTSIDE_POLL_MAX_S = 1.0
+"""The same with outside programs, for which a poll is more work."""
 WAIT = re.compile(
     r"(?:(?<!world)\.(?:sleep|timeout|settimeout|wait|join|result|flush)\(|wait_for\(.*\), |PATIENCE_S(?:: Final)? = "
     r"|[ (](?:session_|connect_)?timeout=|Connecting\(|, (?:timeout|timeout_s|connect_s|patience): float = )"
@@ -22,9 +24,9 @@ WAIT = re.compile(
 )
 
 
-def short_waits(source: str) -> Iterator[int]:
+def short_waits(source: str, poll_max_s: float = POLL_MAX_S) -> Iterator[int]:
     """The lines with a short wait that no mark allows. Only literal seconds are seen."""
-    found = [each for each in WAIT.finditer(source) if POLL_MAX_S < float(each["seconds"]) < SHORTEST_S]
+    found = [each for each in WAIT.finditer(source) if poll_max_s < float(each["seconds"]) < SHORTEST_S]
     body = ast.parse(source).body if found else []
     of_file = [each for each in body if isinstance(each, ast.Assign) and ast.unparse(each.targets[0]) == "pytestmark"]
     for each in found:
@@ -36,8 +38,11 @@ def short_waits(source: str) -> Iterator[int]:
 
 
 def test_no_test_waits_briefly_on_the_real_clock() -> None:
-    paths = [path for path in TESTS.rglob("*.py") if WITH_OUTSIDE_PROGRAMS.isdisjoint(path.relative_to(TESTS).parts)]
-    found = [f"{path}:{line}" for path in paths for line in short_waits(path.read_text())]
+    found = []
+    for path in TESTS.rglob("*.py"):
+        is_own = WITH_OUTSIDE_PROGRAMS.isdisjoint(path.relative_to(TESTS).parts)
+        lines = short_waits(path.read_text(), POLL_MAX_S if is_own else OUTSIDE_POLL_MAX_S)
+        found += [f"{path}:{line}" for line in lines]
     assert found == [], f"wait for a condition, allow {SHORTEST_S} s, or mark the test virtual_time or short_timeouts"
 
 

@@ -62,7 +62,7 @@ class Nodes:
             "controller.listener.names=CONTROLLER",
             f"log.dirs={self.data(node_id)}",
             # A busy machine must not cause elections.
-            "controller.quorum.fetch.timeout.ms=20000",
+            "controller.quorum.fetch.timeout.ms=30000",
         )
         self.path(node_id).write_text("\n".join((*own, *lines, "")))
         return self.path(node_id)

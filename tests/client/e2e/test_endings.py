@@ -28,6 +28,7 @@ from corral.jute.ops import OpCode
 from corral.testing import Server
 from tests.support.interop.gate import Gate
 from tests.support.waiting import wait_until
+from tests.support.zookeeper.busy_program import busy_program
 from tests.support.zookeeper.client_peer import (
     PATIENCE_S,
     Peer,
@@ -38,8 +39,6 @@ from tests.support.zookeeper.client_peer import (
     welcome,
     znode_body,
 )
-from tests.support.zookeeper.in_process import ManualClock
-from tests.support.zookeeper.in_thread import running
 
 pytestmark = pytest.mark.virtual_time
 
@@ -349,14 +348,13 @@ async def test_helix_962_a_request_that_ends_every_connection_is_not_repeated_fo
 @pytest.mark.real_time
 @pytest.mark.short_timeouts
 async def test_kazoo_632_a_session_outlives_a_program_that_keeps_the_loop_busy(tmp_path: Path) -> None:
-    clock = ManualClock()
-    with running(tmp_path, clock=clock, tick_time_ms=100) as server:
+    with busy_program(tmp_path) as (server, block_for):
         async with client(f"127.0.0.1:{server.port}", session_timeout=2) as zk:
             await zk.create("/e", ephemeral=True)
             session, states = zk.session, list[State]()
             zk.on_state(states.append)
             # Three session timeouts without a look at the network.
-            clock.block_for(6)
+            block_for(6)
             owner = (await zk.get("/e")).stat.ephemeral_owner
             assert server.call(lambda each: list(each.tracker.sessions)) == [owner]
             assert zk.session is session

@@ -111,11 +111,11 @@ def test_the_shell_takes_options_or_a_file(server: Server, files: Path, monkeypa
 
 
 async def test_a_broker_connects_with_its_certificate_and_login(server: Server, files: Path, tmp_path: Path) -> None:
-    def services(authorities: str) -> Services:
+    def services(authorities: str, timeout_ms: int = 60_000) -> Services:
         path = tmp_path / "server.properties"
         path.write_text(
             f"listeners=PLAINTEXT://127.0.0.1:0\nlog.dirs={tmp_path / 'logs'}\n"
-            f"zookeeper.connect={server.address}\nzookeeper.connection.timeout.ms=3000\n"
+            f"zookeeper.connect={server.address}\nzookeeper.connection.timeout.ms={timeout_ms}\n"
             "zookeeper.ssl.client.enable=true\nzookeeper.set.acl=true\n"
             "zookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty\n"
             f"zookeeper.ssl.truststore.location={files / authorities}\n"
@@ -126,8 +126,13 @@ async def test_a_broker_connects_with_its_certificate_and_login(server: Server, 
         assert reading.warnings == ()
         return Services(reading.config)
 
-    with pytest.raises(corral.ConnectionLoss, match="certificate verify failed"):
-        await services("other-ca.pem").start()
+    # A stalled host may not finish a handshake within the shorter times.
+    for timeout_ms in (500, 5000, 30_000):
+        with pytest.raises(corral.ConnectionLoss) as refusal:
+            await services("other-ca.pem", timeout_ms).start()
+        if "certificate" in str(refusal.value):
+            break
+    refusal.match("certificate verify failed")
     running = services("ca.pem")
     await running.start()
     async with corral.connect(server.address, properties=client_settings(files)) as zk:

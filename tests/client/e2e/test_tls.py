@@ -14,9 +14,8 @@ import pytest
 
 from corral.client import Client, ConnectionLoss, connect
 from corral.testing import Address
+from tests.support.zookeeper.busy_program import busy_program
 from tests.support.zookeeper.client_peer import PATIENCE_S, refusal
-from tests.support.zookeeper.in_process import ManualClock
-from tests.support.zookeeper.in_thread import running
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -135,13 +134,12 @@ async def test_a_server_without_tls_is_given_up_in_time(
 async def test_a_busy_program_keeps_its_session_as_long_as_it_lasts(
     certificate: tuple[Path, Path], tmp_path: Path
 ) -> None:
-    clock = ManualClock()
-    with running(tmp_path, clock=clock) as server:
+    with busy_program(tmp_path) as (server, block_for):
         async with (
             Proxy(server.port, certificate) as address,
             client(address, trusting(certificate[1]), session_timeout=6) as zk,
         ):
             session = zk.session
-            clock.block_for(3)
+            block_for(3)
             await zk.sync()
             assert zk.session is session

@@ -9,9 +9,8 @@ import pytest
 
 from corral.client import EventKind, State, connect
 from corral.testing import Address
+from tests.support.zookeeper.busy_program import busy_program
 from tests.support.zookeeper.client_peer import PATIENCE_S
-from tests.support.zookeeper.in_process import ManualClock
-from tests.support.zookeeper.in_thread import running
 
 uvloop = pytest.importorskip("uvloop")
 
@@ -37,11 +36,10 @@ def test_life_on_uvloop(zookeeper_shared: Address) -> None:
 @pytest.mark.short_timeouts
 def test_the_heartbeat_on_uvloop(tmp_path: Path) -> None:
     async def main() -> None:
-        clock = ManualClock()
-        with running(tmp_path, clock=clock, tick_time_ms=100) as server:
+        with busy_program(tmp_path) as (server, block_for):
             async with asyncio.timeout(PATIENCE_S), connect(f"127.0.0.1:{server.port}", session_timeout=2) as zk:
                 session = zk.session
-                clock.block_for(4)
+                block_for(4)
                 await zk.sync()
                 assert zk.session is session
 

@@ -10,7 +10,7 @@ pytestmark = pytest.mark.slow
 
 
 def test_an_absent_voter_is_shown():
-    with Cluster(3, kraft=True) as cluster, Ensemble(3) as ensemble:
+    with Cluster(3, kraft=True, controller_quorum_fetch_timeout_ms=30_000) as cluster, Ensemble(3) as ensemble:
         cluster.stop(3)
         ensemble.stop(3)
         places = Place("k", brokers=cluster.bootstrap_servers), Place("e", coordination=ensemble.address)

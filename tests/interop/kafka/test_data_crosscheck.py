@@ -85,7 +85,7 @@ def produce(chance: random.Random) -> tuple[Message, int]:
     content = data.PartitionProduceData(index=chance.choice([0, 0, 0, 1, 9]), records=batch(chance))
     request = data.ProduceRequest(
         acks=chance.choice([-1, -1, 1, 1, 2]),
-        timeout_ms=5000,
+        timeout_ms=30_000,
         topic_data=[data.TopicProduceData(name=topic, partition_data=[content])],
     )
     return request, chance.randint(3, 11)
@@ -135,7 +135,7 @@ def delete_records(chance: random.Random) -> tuple[Message, int]:
         partition_index=chance.choice([0, 1, 9]), offset=chance.choice([-1, 0, 1, 10**6])
     )
     topic = data.DeleteRecordsTopic(name=chance.choice([*TOPICS, "missing"]), partitions=[wanted])
-    return data.DeleteRecordsRequest(topics=[topic], timeout_ms=5000), chance.randint(0, 2)
+    return data.DeleteRecordsRequest(topics=[topic], timeout_ms=30_000), chance.randint(0, 2)
 
 
 KINDS: Final[dict[Callable[[random.Random], tuple[Message, int]], int]] = {

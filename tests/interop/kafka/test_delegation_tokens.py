@@ -122,11 +122,11 @@ async def use(
         except PermissionError as error:
             found[f"login, {text == 'wrong'}"] = str(error)
 
-    renewed = await ask(carol, "renew", RenewDelegationTokenRequest(hmac=made.hmac, renew_period_ms=1000))
-    found["renewed"] = renewed.expiry_timestamp_ms < made.expiry_timestamp_ms
     await ask(bob, "renew, not mine", RenewDelegationTokenRequest(hmac=made.hmac, renew_period_ms=-1))
     await ask(bob, "renew, unknown", RenewDelegationTokenRequest(hmac=b"x", renew_period_ms=-1))
-    await asyncio.sleep(1.1)
+    renewed = await ask(carol, "renew", RenewDelegationTokenRequest(hmac=made.hmac, renew_period_ms=900))
+    found["renewed"] = renewed.expiry_timestamp_ms < made.expiry_timestamp_ms
+    await asyncio.sleep(1)
     await ask(alice, "renew, expired", RenewDelegationTokenRequest(hmac=made.hmac, renew_period_ms=-1))
     await ask(alice, "expire, expired", ExpireDelegationTokenRequest(hmac=made.hmac, expiry_time_period_ms=5))
     await ask(alice, "expire", ExpireDelegationTokenRequest(hmac=made.hmac, expiry_time_period_ms=-1))

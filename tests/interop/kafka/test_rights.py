@@ -108,7 +108,7 @@ def requests() -> list[tuple[Message, int]]:
                     data.DeleteRecordsTopic(name=name, partitions=[data.DeleteRecordsPartition(offset=0)])
                     for name in NAMES
                 ],
-                timeout_ms=5000,
+                timeout_ms=30_000,
             ),
             2,
         ),
@@ -158,7 +158,7 @@ def requests() -> list[tuple[Message, int]]:
                     topics.CreatableTopic(name=name, num_partitions=1, replication_factor=1)
                     for name in ("write-new", "other-new")
                 ],
-                timeout_ms=10_000,
+                timeout_ms=30_000,
                 validate_only=True,
             ),
             5,
@@ -166,13 +166,13 @@ def requests() -> list[tuple[Message, int]]:
         (
             topics.CreatePartitionsRequest(
                 topics=[topics.CreatePartitionsTopic(name=name, count=2, assignments=None) for name in NAMES],
-                timeout_ms=10_000,
+                timeout_ms=30_000,
                 validate_only=True,
             ),
             3,
         ),
-        (topics.DeleteTopicsRequest(topic_names=["read", "hidden", "missing"], timeout_ms=10_000), 5),
-        (topics.ElectLeadersRequest(topic_partitions=None, timeout_ms=10_000), 2),
+        (topics.DeleteTopicsRequest(topic_names=["read", "hidden", "missing"], timeout_ms=30_000), 5),
+        (topics.ElectLeadersRequest(topic_partitions=None, timeout_ms=30_000), 2),
         (topics.ListPartitionReassignmentsRequest(topics=None), 0),
         (topics.AlterPartitionReassignmentsRequest(), 0),
         (

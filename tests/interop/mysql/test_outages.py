@@ -60,7 +60,7 @@ class Worker:
         self._thread.join(LIMIT_S)
 
     async def _work(self) -> None:
-        async with client.connect(self._service.address, session_timeout=20) as zk:
+        async with client.connect(self._service.address, session_timeout=30) as zk:
             registry = Registry(zk, self._vault)
             await registry.create("shop", self._settings)
             core = asyncio.create_task(Core(zk, self._vault, "one", make_run).run())

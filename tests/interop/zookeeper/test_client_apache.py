@@ -35,6 +35,7 @@ from corral.client import (
 )
 from corral.client.states import Session
 from corral.jute.ops import OpCode
+from tests.support.interop import kazoo_clients
 from tests.support.interop.gate import Gate
 from tests.support.interop.peers import Server
 from tests.support.zookeeper.client_peer import PATIENCE_S
@@ -274,7 +275,7 @@ def test_a_session_ends_and_another_one_begins(chroot: str, server: Server) -> N
     async def main() -> None:
         with Gate(server.port) as gate:
             below = chroot.removeprefix(server.address)
-            async with client(gate.address + below, session_timeout=3.0) as zk, client(chroot) as other:
+            async with client(gate.address + below) as zk, client(chroot) as other:
                 await zk.create("/mine", ephemeral=True)
                 events: list[WatchEvent] = []
                 await zk.get("/mine", watch=events.append)
@@ -282,9 +283,11 @@ def test_a_session_ends_and_another_one_begins(chroot: str, server: Server) -> N
                 gone, lost = asyncio.Event(), asyncio.create_task(zk.lost())
                 await other.exists("/mine", watch=lambda _: gone.set())
                 gate.close()
+                # The timeout becomes short only now, so that a stall cannot end the session too early.
+                short = kazoo_clients.Session(first.id, first.password, 3000)
+                first.timeout = kazoo_clients.open_session(server.address, short.timeout_ms, short).timeout_ms / 1000
                 await lost
                 assert events == [WatchEvent(EventKind.LOST, "/mine")]
-                assert first is not None
                 assert first.has_ended
                 # We knew before the service let others have what was ours.
                 await gone.wait()

@@ -159,6 +159,7 @@ def test_acknowledged_writes_survive_a_crash_in_full_flight(relay: Relay, kinds:
             assert numbers == list(range(len(numbers)))
 
 
+@pytest.mark.short_timeouts
 def test_ephemerals_of_an_expired_session_go(relay: Relay, kinds: list[str]) -> None:
     first, second = (relay.servers[kind] for kind in kinds)
     with first:

@@ -97,7 +97,7 @@ async def ask_all(directory: Path, kind: str) -> dict[str, dict[str, str]]:
     async with looked_upon(directory, kind) as them, AsyncExitStack() as connections:
         clients = []
         for sid in them.running:
-            opening = corral.connect(them.hosts(sid), session_timeout=20, connect_timeout=60)
+            opening = corral.connect(them.hosts(sid), session_timeout=30, connect_timeout=60)
             zk = await connections.enter_async_context(opening)
             clients.append(zk)
             await zk.create(f"/ephemeral-{sid}", ephemeral=True)

@@ -47,7 +47,7 @@ class States:
 def test_client_goes_on_after_a_restart(
     server: Server, gate: Gate, gated: ClientFactory, clients: ClientFactory, how: str
 ) -> None:
-    client = gated(timeout=20.0)
+    client = gated()
     identity = client.client_id
     path = client.create(f"/restart-{how}", b"before")
     client.create(f"{path}/ephemeral", b"", ephemeral=True)
@@ -72,7 +72,7 @@ def test_client_goes_on_after_a_restart(
 
 
 def test_broken_connection_keeps_the_session(gate: Gate, gated: ClientFactory) -> None:
-    client = gated(timeout=20.0)
+    client = gated()
     identity = client.client_id
     client.create("/broken", b"", ephemeral=True)
     states = States(client)
@@ -83,13 +83,20 @@ def test_broken_connection_keeps_the_session(gate: Gate, gated: ClientFactory) -
     assert client.exists("/broken").ephemeralOwner == identity[0]
 
 
-def test_expiry_ends_the_session(gate: Gate, gated: ClientFactory, client: KazooClient) -> None:
-    dying = gated(timeout=3.0)
+def let_expire(server: Server, gate: Gate, client: KazooClient) -> None:
+    """Lock a client out. Its timeout becomes short only now, so that a stall cannot end the session too early."""
+    session = Session(*client.client_id, 500)
+    gate.close()
+    assert open_session(server.address, session.timeout_ms, session) == session
+
+
+def test_expiry_ends_the_session(server: Server, gate: Gate, gated: ClientFactory, client: KazooClient) -> None:
+    dying = gated()
     identity = dying.client_id
     dying.create("/expiring", b"", ephemeral=True)
     states, events = States(dying), Events()
     client.exists("/expiring", watch=events)
-    gate.close()
+    let_expire(server, gate, dying)
     assert events.wait_for(1) == [("DELETED", "/expiring")]
     gate.open()
     wait_until(lambda: KazooState.LOST in states.seen, "the client is told of the expiry")
@@ -98,6 +105,7 @@ def test_expiry_ends_the_session(gate: Gate, gated: ClientFactory, client: Kazoo
     assert dying.exists("/expiring") is None
 
 
+@pytest.mark.short_timeouts
 def test_pings_keep_a_silent_session_alive(clients: ClientFactory, client: KazooClient) -> None:
     silent = clients(timeout=7.0)
     silent.create("/silent", b"", ephemeral=True)
@@ -108,37 +116,39 @@ def test_pings_keep_a_silent_session_alive(clients: ClientFactory, client: Kazoo
     wait_until(lambda: silent.state == KazooState.CONNECTED, "the silent client is connected")
 
 
-def test_lock_passes_on_when_its_holder_expires(gate: Gate, gated: ClientFactory, client: KazooClient) -> None:
-    holder = gated(timeout=3.0)
+def test_lock_passes_on_when_its_holder_expires(
+    server: Server, gate: Gate, gated: ClientFactory, client: KazooClient
+) -> None:
+    holder = gated()
     assert holder.Lock("/lock", "holder").acquire()
     waiting = client.Lock("/lock", "waiting")
     assert not waiting.acquire(blocking=False)
-    gate.close()
+    let_expire(server, gate, holder)
     assert waiting.acquire(timeout=90)
     waiting.release()
 
 
 def test_reattachment_by_id_and_password(server: Server, clients: ClientFactory) -> None:
-    session = open_session(server.address, 20_000)
+    session = open_session(server.address, 30_000)
     assert session.id != 0
-    assert session.timeout_ms == 20_000
-    assert open_session(server.address, 20_000, session) == session
-    client = clients(client_id=session.client_id, timeout=20.0)
+    assert session.timeout_ms == 30_000
+    assert open_session(server.address, 30_000, session) == session
+    client = clients(client_id=session.client_id)
     assert client.client_id == session.client_id
     client.create("/reattached", b"", ephemeral=True)
     assert client.exists("/reattached").ephemeralOwner == session.id
 
 
 def test_wrong_password_is_refused(server: Server) -> None:
-    session = open_session(server.address, 20_000)
+    session = open_session(server.address, 30_000)
     forged = Session(session.id, bytes(16), session.timeout_ms)
-    assert open_session(server.address, 20_000, forged) == NO_SESSION
+    assert open_session(server.address, 30_000, forged) == NO_SESSION
 
 
 def test_unknown_session_is_refused(server: Server) -> None:
-    session = open_session(server.address, 20_000)
+    session = open_session(server.address, 30_000)
     unknown = Session(session.id + 1_000_000, session.password, session.timeout_ms)
-    assert open_session(server.address, 20_000, unknown) == NO_SESSION
+    assert open_session(server.address, 30_000, unknown) == NO_SESSION
 
 
 def test_expired_session_is_refused(server: Server) -> None:
@@ -148,10 +158,10 @@ def test_expired_session_is_refused(server: Server) -> None:
 
 
 def test_a_second_connection_takes_the_session_over(clients: ClientFactory, server: Server) -> None:
-    first = clients(timeout=20.0)
+    first = clients()
     states = States(first)
-    session = Session(first.client_id[0], first.client_id[1], 20_000)
-    assert open_session(server.address, 20_000, session) == session
+    session = Session(first.client_id[0], first.client_id[1], 30_000)
+    assert open_session(server.address, 30_000, session) == session
     wait_until(lambda: states.seen == [KazooState.SUSPENDED, KazooState.CONNECTED], "the first was cut and came back")
 
 

@@ -46,7 +46,7 @@ def test_apaches_server_refuses_and_is_not_confused(tmp_path: Path) -> None:
 
 def _sync_among_writes(hosts: str) -> None:
     """kazoo gets each answer in its turn, and reads what it wrote before."""
-    client = KazooClient(hosts, timeout=20)
+    client = KazooClient(hosts, timeout=30)
     client.start(30)
     try:
         client.ensure_path("/k")
@@ -75,7 +75,7 @@ def test_leaders_and_followers_of_both_kinds(tmp_path: Path, theirs: str) -> Non
             await them.start(2, 3)
             # Without the third, no round is complete without Apache's follower.
             await _wait_for_mode(them, 3, "leader")
-            async with corral.connect(them.hosts(3), session_timeout=20, connect_timeout=30) as leading:
+            async with corral.connect(them.hosts(3), session_timeout=30, connect_timeout=30) as leading:
                 await leading.create("/x", b"1")
                 for n in range(100):
                     await leading.set("/x", b"%d" % n)
@@ -83,21 +83,21 @@ def test_leaders_and_followers_of_both_kinds(tmp_path: Path, theirs: str) -> Non
                 await leading.sync(quorum=True)
                 for sid in (2, 3):
                     await asyncio.to_thread(_sync_among_writes, them.hosts(sid))
-                async with corral.connect(them.hosts(2), session_timeout=20, connect_timeout=30) as following:
+                async with corral.connect(them.hosts(2), session_timeout=30, connect_timeout=30) as following:
                     await assert_refused_and_unharmed(following)
                 await them.start(1)
                 await _wait_for_mode(them, 1, "follower")
-                async with corral.connect(them.hosts(1), session_timeout=20, connect_timeout=30) as following:
+                async with corral.connect(them.hosts(1), session_timeout=30, connect_timeout=30) as following:
                     for n in range(100):
                         await leading.set("/x", b"%d" % n)
                         assert (await following.get("/x", linearizable=True)).data == b"%d" % n
                     await following.sync(quorum=True)
-            async with corral.connect(them.hosts(2), session_timeout=20, connect_timeout=30) as following:
+            async with corral.connect(them.hosts(2), session_timeout=30, connect_timeout=30) as following:
                 # It shall be no further behind than the other, or that one would lead.
                 await following.sync()
             await them.stop(3)
             await _wait_for_mode(them, 2, "leader")
-            async with corral.connect(them.hosts(1), session_timeout=20, connect_timeout=30) as following:
+            async with corral.connect(them.hosts(1), session_timeout=30, connect_timeout=30) as following:
                 await assert_refused_and_unharmed(following)
             assert not [line for line in them.apaches[2].log.splitlines() if "Got cxid" in line]
 

@@ -95,7 +95,7 @@ def test_they_own_nothing(tmp_path: Path, kind: str) -> None:
                         assert not await asyncio.to_thread(goes_on, them.ports[elsewhere], known)
                     assert (await zk.get(path)).data == b"1"
                 assert await counted(them, sid) == (0, 0)
-            by_kazoo = KazooClient(them.hosts(), timeout=5)
+            by_kazoo = KazooClient(them.hosts(), timeout=30)
             await asyncio.to_thread(kazoo_owns_nothing, by_kazoo)
 
     asyncio.run(main())

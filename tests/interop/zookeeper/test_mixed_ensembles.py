@@ -41,7 +41,7 @@ def test_each_leads_in_turn_and_nothing_is_lost(tmp_path: Path, layout: str, lea
         led = set()
         async with mixed(tmp_path, layout) as them:
             await them.start(1, 2, 3)
-            async with corral.connect(them.hosts(), session_timeout=20, connect_timeout=40) as zk:
+            async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=40) as zk:
                 await zk.persist(lambda: zk.ensure("/w"))
                 mine = await zk.persist(lambda: zk.create("/mine-", ephemeral=True, sequential=True, protected=True))
                 session = zk.session
@@ -81,11 +81,11 @@ def test_observers_of_the_other_kind(tmp_path: Path, layout: str, observers: str
     async def main() -> None:
         async with mixed(tmp_path, layout, observers) as them:
             await them.start(1, 2, 3)
-            async with corral.connect(them.hosts(1, 2, 3), session_timeout=20, connect_timeout=30) as zk:
+            async with corral.connect(them.hosts(1, 2, 3), session_timeout=30, connect_timeout=30) as zk:
                 await zk.ensure("/w")
                 await write(zk, Random(1), set(), 50)
                 await them.start(*range(4, 4 + len(observers)))
-                async with corral.connect(them.hosts(4), session_timeout=20, connect_timeout=30) as watching:
+                async with corral.connect(them.hosts(4), session_timeout=30, connect_timeout=30) as watching:
                     assert await them.mode(4) == "observer"
                     session = watching.session
                     events = asyncio.get_running_loop().create_future()

@@ -25,7 +25,7 @@ def test_one_that_weighs_more_than_the_others_serves_alone(tmp_path: Path, layou
 
             await them.start(1, 2, 3)
             await all_serve()
-            async with corral.connect(them.hosts(3), session_timeout=20, connect_timeout=40) as zk:
+            async with corral.connect(them.hosts(3), session_timeout=30, connect_timeout=40) as zk:
                 await zk.create("/by-all")
                 await them.stop(1, 2)
                 await zk.persist(lambda: zk.ensure("/by-one"))

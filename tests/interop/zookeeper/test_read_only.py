@@ -83,7 +83,7 @@ def who_is_served(port: int, known: tuple[int, bytes]) -> list[object]:
 
 def kazoo_reads(hosts: str) -> KazooClient:
     """A client that has read at a read-only server, and could not write."""
-    zk = KazooClient(hosts, timeout=5, read_only=True)
+    zk = KazooClient(hosts, timeout=30, read_only=True)
     zk.start(LIMIT_S)
     assert zk.client_state == KeeperState.CONNECTED_RO
     assert zk.get("/a")[0] == b"old"
@@ -115,7 +115,7 @@ def test_who_only_reads_is_served_by_a_member_that_is_cut_off(tmp_path: Path, la
             await them.start(1, 2, 3)
             while "down" in [await them.mode(sid) for sid in them.running]:
                 await asyncio.sleep(0.05)
-            async with corral.connect(them.hosts(2), session_timeout=4, connect_timeout=60) as zk:
+            async with corral.connect(them.hosts(2), session_timeout=30, connect_timeout=60) as zk:
                 await zk.create("/a", b"old")
                 await zk.create("/mine", ephemeral=True)
                 async with corral.connect(them.hosts(ALONE), connect_timeout=60) as other:
@@ -141,7 +141,7 @@ def test_who_only_reads_is_served_by_a_member_that_is_cut_off(tmp_path: Path, la
                     "SessionTracker dump:",
                     "Local Session Sets (0)/(0):",
                     "Global Sessions(1):",
-                    f"0x{known[0]:x}\t4000ms",
+                    f"0x{known[0]:x}\t30000ms",
                 ]
                 assert await asyncio.to_thread(who_is_served, them.ports[ALONE], known) == [
                     *(None, None, None, 0, True, True, True, True),

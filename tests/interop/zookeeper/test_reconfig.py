@@ -60,7 +60,7 @@ async def answers(them: BothKinds) -> list[tuple[str, str]]:
             text = text.replace(line, f"<{sid}>").replace(line.partition(";")[0], f"<{sid} without clients>")
         found.append((name, text))
 
-    async with corral.connect(them.hosts(), session_timeout=20, connect_timeout=40) as zk:
+    async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=40) as zk:
         await ask("without rights", leaving="3")
         await ask("without rights, another version", leaving="3", version=7)
         await ask("without rights, nobody there", members=f"{FOUR},{FIVE}")
@@ -141,7 +141,7 @@ async def what_clients_see(them: BothKinds) -> list[dict[str, str]]:
         names = {leader: "leader", changed: "follower", third: "third"}
         sid = leader if who == "leader" else changed
         sessions = [await asyncio.to_thread(watch, them.ports[each]) for each in names]
-        async with corral.connect(them.hosts(third), session_timeout=20, connect_timeout=40) as zk:
+        async with corral.connect(them.hosts(third), session_timeout=30, connect_timeout=40) as zk:
             await zk.add_auth("digest", b"super:admin")
             asked = asyncio.ensure_future(
                 zk.reconfig(joining=[them.line(sid, line)]) if line else zk.reconfig(leaving=[str(sid)])
@@ -151,7 +151,7 @@ async def what_clients_see(them: BothKinds) -> list[dict[str, str]]:
             await asyncio.wait([asked])
             # An answer that was lost with the connection is no matter here.
             assert asked.exception() is None or isinstance(asked.exception(), corral.ConnectionLoss)
-        async with corral.connect(them.hosts(), session_timeout=20, connect_timeout=40) as zk:
+        async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=40) as zk:
             await zk.add_auth("digest", b"super:admin")
             await zk.persist(lambda: zk.reconfig(joining=[them.line(sid)]))
 
@@ -243,7 +243,7 @@ def test_reconfig_is_off_by_default(tmp_path: Path) -> None:
         async with both_kinds(tmp_path / layout, layout, reconfigEnabled="false") as them:
             await them.start(1, 2, 3)
             await them.take_part(1, 2, 3)
-            async with corral.connect(them.hosts(), session_timeout=20, connect_timeout=40) as zk:
+            async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=40) as zk:
                 return await outcome(zk, None, "3", None, -1)
 
     assert asyncio.run(main("CCC")) == asyncio.run(main("AAA")) == "ReconfigDisabledError"

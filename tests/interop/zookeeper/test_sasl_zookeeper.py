@@ -108,6 +108,7 @@ def test_apaches_shell(server: Server, tmp_path: Path) -> None:
     assert DATA.decode() not in read_closed("wrong")
 
 
+@pytest.mark.short_timeouts
 def test_corrals_client_and_shell(server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     trust, own = write_trust(tmp_path / "ca.pem"), write_pem(tmp_path / "alice.pem", "CN=alice")
     foreign = write_pem(tmp_path / "foreign.pem", "CN=alice", stranger())

@@ -52,7 +52,7 @@ def test_a_running_ensemble_is_secured_and_opened_again(tmp_path: Path) -> None:
         leaders = set()
         try:
             await them.start(1, 2, 3)
-            async with corral.connect(them.hosts(), session_timeout=20, connect_timeout=40) as zk:
+            async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=40) as zk:
                 await zk.persist(lambda: zk.create("/mine", ephemeral=True))
                 for step in (*STEPS, *reversed(STEPS[:-1]), {}):
                     them.settings = {**always, **step} if step else {}

@@ -154,6 +154,7 @@ def test_dynamic_voters_grow_shrink_and_restart(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
+@pytest.mark.virtual_time
 def test_a_killed_node_starts_with_another_address(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with Nodes(tmp_path, (1, 2)) as nodes:

@@ -53,6 +53,7 @@ async def restore(nodes: Nodes) -> None:
     await nodes.start(1)
 
 
+@pytest.mark.virtual_time
 @pytest.mark.parametrize("procedure", ["none", "recover", "running"])
 def test_a_replica_of_the_restored_isr_does_not_lead_without_the_newer_records(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, procedure: str

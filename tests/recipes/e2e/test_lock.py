@@ -18,9 +18,8 @@ from corral.client.operations.requests import Requests
 from corral.recipes import CURATOR, KAZOO, Lock, OwnershipLostError, ReadWriteLock
 from corral.recipes.locks.acquisition import Acquisition
 from tests.support.paths import REPOSITORY
+from tests.support.zookeeper.busy_program import busy_program
 from tests.support.zookeeper.forced_faults import PATIENCE_S, Fault, faulty_client
-from tests.support.zookeeper.in_process import ManualClock
-from tests.support.zookeeper.in_thread import running
 from tests.support.zookeeper.owners import check_ledger, open_ledger, own, records, until_children
 
 if TYPE_CHECKING:
@@ -483,11 +482,10 @@ async def test_kazoo_482_client_closed_while_waiting(zookeeper: Address) -> None
 @pytest.mark.short_timeouts
 async def test_kazoo_632_busy_program_keeps_its_lock(tmp_path: Path) -> None:
     """A program that kept the interpreter busy lost its session, and the lock with it."""
-    clock = ManualClock()
-    with running(tmp_path, clock=clock) as server:
+    with busy_program(tmp_path) as (server, block_for):
         async with connect(f"127.0.0.1:{server.port}", session_timeout=3) as zk, Lock(zk, "/lock") as held:
             # This is the program that is busy, and does not let the loop run.
-            clock.block_for(4)
+            block_for(4)
             await zk.sync()
             assert held.is_held
 

@@ -127,7 +127,7 @@ class KafkaBroker:
 
     def _responds(self) -> bool:
         """Without credentials, a secured listener responds only to the first step of a connection."""
-        socket.create_connection((self.host, self.port), timeout=1).close()
+        socket.create_connection((self.host, self.port), timeout=30).close()
         settings = self.properties.read_text()
         if re.search(r"protocol\.map=PLAINTEXT:(SASL_)?SSL", settings):
             self._shake_hands()

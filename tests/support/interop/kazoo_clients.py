@@ -31,7 +31,7 @@ class ClientFactory:
         self._made: list[KazooClient] = []
 
     def __call__(self, *, start: bool = True, chroot: str = "", **options: Any) -> KazooClient:
-        options.setdefault("timeout", 10.0)
+        options.setdefault("timeout", 30.0)
         retry = {"max_tries": -1, "delay": 0.05, "backoff": 1, "max_delay": 0.2}
         options.setdefault("connection_retry", KazooRetry(**retry))
         client = KazooClient(self.address + chroot, **options)

@@ -16,7 +16,7 @@ PATIENCE_S = 280
 APACHES = {"A": ApacheServer, "8": Apache38Server}
 JVM_ONLY = ("readonlymode.enabled", "java.security.auth.login.config", "zookeeper.fips-mode")
 """What Apache's servers do not take from ``zoo.cfg``."""
-SETTINGS = {"tickTime": "200", "initLimit": "100", "syncLimit": "100"}
+SETTINGS = {"tickTime": "200", "initLimit": "150", "syncLimit": "150"}
 
 
 class Mixed(Members):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import select
 import socket
 import threading
 from typing import TYPE_CHECKING, Any
@@ -18,6 +19,8 @@ from corral.ops.processes.broker_program import API_VERSIONS
 from corral.system.settings.errors import ConfigError
 from corral.testing import Broker, ServerError, StartError, State
 from corral.testing.kafka.request_failures import error_response
+from tests.support.kafka.data_path import frame_of
+from tests.support.kafka.running_broker import produce_request
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -150,9 +153,11 @@ def test_requests_fail_as_asked(broker: Broker) -> None:
     assert error is not None
     assert error.code() == KafkaError.TOPIC_AUTHORIZATION_FAILED
     broker.fail_next("Produce", ignore=True)
-    (error,) = write(broker, "t", "ignored", **{"message.timeout.ms": 300, "request.timeout.ms": 200})
-    assert error is not None
-    assert error.code() == KafkaError._MSG_TIMED_OUT
+    with socket.create_connection((broker.host, broker.port)) as ignored:
+        ignored.sendall(frame_of(produce_request("t", b"ignored"), 9))
+        wait_until(lambda: not broker.failures_left())
+        # Neither a response nor the end of the connection.
+        assert not select.select([ignored], [], [], 0.2)[0]
     assert [each.value for each in broker.records("t")] == [b"retried", b"after a reset"]
     broker.fail_next("ListOffsets", times=5, error="TOPIC_AUTHORIZATION_FAILED")
     assert broker.failures_left() == {"ListOffsets": 5}

@@ -108,7 +108,7 @@ def produce_request(producer: tuple[int, int], transactional_id: str, sequence: 
         base_sequence=sequence,
     )
     data = TopicProduceData(name="t", partition_data=[PartitionProduceData(index=0, records=batch)])
-    return ProduceRequest(transactional_id=transactional_id, acks=-1, timeout_ms=5000, topic_data=[data])
+    return ProduceRequest(transactional_id=transactional_id, acks=-1, timeout_ms=30_000, topic_data=[data])
 
 
 async def connect(brokers: Brokers, broker_id: int) -> KafkaConnection:

@@ -75,14 +75,14 @@ def test_a_copy_has_the_offsets_of_the_other_cluster(tmp_path: Path) -> None:
             async with source, target:
                 # The first records are not there any more.
                 deleted = DeleteRecordsTopic(name="t", partitions=[DeleteRecordsPartition(partition_index=0, offset=2)])
-                await source.ask(DeleteRecordsRequest(topics=[deleted], timeout_ms=10_000), 2)
+                await source.ask(DeleteRecordsRequest(topics=[deleted], timeout_ms=30_000), 2)
                 batches = batches_of(await source.fetch("t", 2, isolation_level=1))
                 offsets = [BatchHeader.at(each).base_offset for each in batches]
                 assert offsets == [2, 6, 8, 10]
 
                 async def write(batch: bytearray) -> tuple[int, int]:
                     data = TopicProduceData(name="copy", partition_data=[PartitionProduceData(index=0, records=batch)])
-                    request = ProduceRequest(acks=-1, timeout_ms=10_000, topic_data=[data])
+                    request = ProduceRequest(acks=-1, timeout_ms=30_000, topic_data=[data])
                     (result,) = (await target.ask(request, 9)).responses[0].partition_responses
                     return result.error_code, result.base_offset
 

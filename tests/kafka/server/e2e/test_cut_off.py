@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 
-import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from corral.kafka.protocol.errors import ErrorCode
@@ -40,15 +39,13 @@ async def wait_for_refusal(address: str) -> None:
             await asyncio.sleep(0.05)
 
 
-@pytest.mark.short_timeouts
 def test_clients_of_a_broker_that_is_cut_off_find_the_new_leaders() -> None:
     """The producer would wait for its acknowledgement for ten minutes."""
-    with Cluster(3, offsets_topic_num_partitions=1, zookeeper_session_timeout_ms=3000) as cluster:
+    with Cluster(3, offsets_topic_num_partitions=1) as cluster:
         cluster.create_topic("t", 3)
         commit(cluster, 1)
         old = cluster.coordinator("g")
-        # After a stall of the host, sessions have expired, and this broker may lead none.
-        partition = next((each for each in range(3) if cluster.leader("t", each) == old), 0)
+        partition = next(each for each in range(3) if cluster.leader("t", each) == old)
         results: list[KafkaError | None] = []
         patient = {"request.timeout.ms": NEVER_MS, "message.timeout.ms": NEVER_MS, "enable.idempotence": True}
         producer = Producer({"bootstrap.servers": cluster.address, "log_level": 0, **patient})

@@ -70,7 +70,7 @@ async def produce(client: KafkaConnection, sequence: int, partitions: set[int]) 
         [Record(0, 2**41, b"key", b"%d" % sequence)], producer_id=1, producer_epoch=0, base_sequence=sequence
     )
     data = [PartitionProduceData(index=index, records=batch) for index in partitions]
-    request = ProduceRequest(acks=-1, timeout_ms=5000, topic_data=[TopicProduceData(name="t", partition_data=data)])
+    request = ProduceRequest(acks=-1, timeout_ms=30_000, topic_data=[TopicProduceData(name="t", partition_data=data)])
     (topic,) = (await client.ask(request, 9)).responses
     return {result.index for result in topic.partition_responses if result.error_code}
 

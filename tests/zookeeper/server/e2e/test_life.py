@@ -142,21 +142,36 @@ def test_stop_with_clients_that_do_not_read(tmp_path: Path) -> None:
         assert exit_status(server) == 0
 
 
+CLOCK_IN_FILE: Final = """
+from corral.system.clock import Clock
+from corral.system.host import Machine
+class FileClock(Clock):
+    def monotonic_ms(self):
+        return 1_000_000 + os.path.getsize({path!r})
+equip = Machine.__init__
+Machine.__init__ = lambda self, **parts: equip(self, **parts | dict(clock=FileClock()))
+"""
+"""Each byte of the file is a millisecond. So no session expires because the host stalls."""
+
+
 @pytest.mark.slow
 @pytest.mark.short_timeouts
 def test_process_that_stood_still_hears_its_clients_first(tmp_path: Path) -> None:
-    with CorralServer(tmp_path / "data") as server, Client(server.port, timeout_ms=1000) as client:
+    (clock := tmp_path / "clock").touch()
+    server = PatchedServer(tmp_path / "data", CLOCK_IN_FILE.format(path=str(clock)))
+    with server, Client(server.port, timeout_ms=1000) as client:
         client.do(OpCode.CREATE, create(b"/mine", flags=1))
         os.kill(server.pid, signal.SIGSTOP)
+        os.waitpid(server.pid, os.WUNTRACED)
+        os.truncate(clock, 3000)
         for _ in range(15):
             client.send(PING)
-            time.sleep(0.2)
-        # A later request would rightly find the session expired if the host stalls before it.
-        client.submit(OpCode.SET_DATA, set_data(b"/mine", b"still"))
+        # The timer that expires sessions becomes due.
+        time.sleep(1)
         os.kill(server.pid, signal.SIGCONT)
         for _ in range(15):
             assert client.reply().xid == Xid.PING
-        assert client.reply().error == 0
+        client.do(OpCode.SET_DATA, set_data(b"/mine", b"still"))
 
 
 @pytest.mark.slow

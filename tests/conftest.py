@@ -21,7 +21,14 @@ import corral
 from corral.system.collector import YOUNG_OBJECTS
 from tests.support.paths import REPOSITORY
 
-pytest_plugins = ["tests.ci_rules", "tests.event_loops", "tests.timeouts", "tests.folder_times", "tests.selection"]
+pytest_plugins = [
+    "tests.ci_rules",
+    "tests.event_loops",
+    "tests.timeouts",
+    "tests.folder_times",
+    "tests.selection",
+    "tests.support.cli.followed",
+]
 
 # No test asserts a time, not even through hypothesis: others may keep the machine busy.
 hypothesis.settings.register_profile("corral", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow])

@@ -3,18 +3,20 @@
 import json
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner
 
 from corral.cli.main import corral as command
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.partition_log import Origin, PartitionLog
 from corral.kafka.log.truncation import Truncation
+from tests.support.cli.recommendations import follow
 from tests.support.kafka.record_batches import batch, from_producer, marker
 from tests.support.kafka.running_broker import KafkaConnection, run, running_broker, values_of
 from tests.support.kafka.tiered_broker import corral
 
 
-def test_dump_and_produce(tmp_path: Path) -> None:
+def test_dump_and_produce(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     log = PartitionLog.open(tmp_path / "t-0", LogConfig(segment_bytes=310), now_ms=0)
     for value in (b"stays", b"damaged", b"\xff\x00"):
         log.append(batch(value), leader_epoch=0, now_ms=0)
@@ -23,6 +25,7 @@ def test_dump_and_produce(tmp_path: Path) -> None:
         if value != b"open":
             log.append(marker(commit=value == b"committed"), leader_epoch=0, now_ms=0, origin=Origin.COORDINATOR)
     Truncation(log, 1, "a test", lambda _: None).start()
+    assert "damaged" in follow(caplog.text, "log dump")
     files = sorted(log.directory.glob("*.truncated"))
     dump = ["log", "dump", *map(str, files)]
     result = CliRunner().invoke(command, [*dump, "--open-transactions"])

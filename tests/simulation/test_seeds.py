@@ -16,6 +16,7 @@ from corral.simulation.zookeeper.run import Scenario, Verdict, simulate
 from corral.simulation.zookeeper.scenarios import draw_scenario
 from corral.simulation.zookeeper.series import Series
 from tests.simulation.seeds import BATCHES
+from tests.support.cli.recommendations import follow
 
 QUICK = Scenario(seconds=6)
 DRAWN = draw_scenario(4, seconds=6)
@@ -81,6 +82,8 @@ def test_the_command_shows_what_happens_and_that_it_goes_wrong(monkeypatch: pyte
     )
     assert failed.exit_code == 1
     assert "seed 1 fails, after 1 seeds; again: corral simulate --seed 1 --servers 3 --observers" in failed.output
+    digest = next(line for line in failed.output.splitlines() if line.startswith("digest"))
+    assert digest in follow(failed.output, "simulate", status=1)
 
 
 def test_a_search_may_go_on_behind_a_seed_that_fails(monkeypatch: pytest.MonkeyPatch) -> None:

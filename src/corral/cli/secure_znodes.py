@@ -20,7 +20,10 @@ from corral.system.settings.errors import ConfigError
 def _parse_identities(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> tuple[Acl, ...]:
     identities = [text.partition(":") for text in texts]
     if not all(name and scheme not in ("", "world", "auth") for scheme, _, name in identities):
-        raise click.BadParameter("write SCHEME:ID as `corral shell whoami` shows them, such as x509:CN=app,O=Corral")
+        raise click.BadParameter(
+            "write SCHEME:ID, such as x509:CN=app,O=Corral. The identities of a client are shown by"
+            " `corral shell --zookeeper HOST:PORT --client-configuration FILE whoami`"
+        )
     return tuple(Acl(scheme, name) for scheme, _, name in identities)
 
 

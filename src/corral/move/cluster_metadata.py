@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.admin.acls import create_acls, describe_acls
@@ -123,7 +124,8 @@ class MetadataCopy:
         there = (await describe_users(self._target)).complete() if users else {}
         for user, mechanisms in sorted(users.items()):
             for mechanism in sorted(mechanisms.keys() - there.get(user, {}).keys()):
-                self._items.append(Item(f"{mechanism} user {user}", "set the password with `corral user`"))
+                command = f"corral user create {shlex.quote(user)} --mechanism {mechanism} -b NEW"
+                self._items.append(Item(f"{mechanism} user {user}", f"set the password with `{command}`"))
 
     async def _name_tokens(self) -> None:
         for token in await describe_tokens(self._source):

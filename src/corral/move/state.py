@@ -275,8 +275,10 @@ def describe_losses(
     found = [loss for loss in found if loss.kind != UNPROVEN]
     new = [loss for loss in found if recorded.get(loss.key(loss.kind, move), -1) < loss.offsets.stop and concerns(loss)]
     errors = [str(loss) for loss in (*filter(concerns, losses_in(state, move, patterns)), *new)]
-    first = f"let `corral move run` with --name {move} record the loss, then " if new else ""
-    step = f"to go on without these records, {first}repeat `corral move run` with --name {move} --accept-losses"
+    first = f"let the run with --name {move} record the loss, then " if new else ""
+    step = (
+        f"to go on without these records, {first}repeat `corral move run SAME_ARGUMENTS --name {move} --accept-losses`"
+    )
     return [*errors, step] if errors else []
 
 

@@ -149,7 +149,7 @@ async def _make_known(zookeeper: Client, broker_id: int, *, has_run: bool, has_j
                 raise IdentityError(
                     f"log.dirs has partitions, but the controllers have never seen broker {broker_id}, so they lack its"
                     " topics, users and ACLs. Is their metadata.log.dir right, and its disk mounted? If the metadata is"
-                    " lost, `corral recover --new-cluster` creates the topics again"
+                    " lost, `corral recover --new-cluster BROKER_ARGUMENTS` creates the topics again"
                 )
             await zookeeper.ensure(path)
             await zookeeper.set(path, b"")

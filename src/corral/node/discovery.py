@@ -79,12 +79,13 @@ class Discovery:
                 return f"its cluster has run before, and no running voter has the metadata. Start the voters {absent}"
             return (
                 "its cluster has run before, but no voter has the metadata. Check metadata.log.dir. If the metadata is"
-                " lost, `corral recover --new-cluster` creates the topics again"
+                " lost, `corral recover --new-cluster BROKER_ARGUMENTS` creates the topics again"
             )
         if not self.voters:
             return (
                 "no bootstrap server knows the voters. Start the other controllers; for a new cluster, run"
-                " `corral format` with --standalone or --initial-controllers first"
+                " `corral format PROPERTIES --standalone` first, or on each of several voters"
+                " `corral format PROPERTIES --cluster-id ID --initial-controllers VOTERS`"
             )
         empty = {me, *(status.node_id for status in statuses if status.voters.keys() == self.voters.keys())}
         if me in self.voters and 2 * len(empty & self.voters.keys()) > len(self.voters):

@@ -71,7 +71,12 @@ class ReplicatorProcess:
         """No part is of use without the others."""
         if not task.cancelled() and isinstance(error := task.exception(), Exception):
             if isinstance(error, client.NoAuthError):
-                log.error("the process ends (%s): 'corral replicator task set-acl' must name its identity", error)
+                log.error(
+                    "the process ends (%s): the ACL must name its identity. An identity that it names can run"
+                    " `corral replicator task set-acl SCHEME:ID:PERMISSIONS --zookeeper HOST:PORT"
+                    " --client-configuration FILE`",
+                    error,
+                )
             else:
                 log.error("the process ends", exc_info=error)
             self.failed = self.failed or error

@@ -84,7 +84,7 @@ def take_over(reporter: Reporter, nodes: Sequence[BrokerArguments], options: Opt
     for takeover, conversion in plans:
         takeover.write(conversion.znodes)
         _keep_owner(takeover.directory)
-    reporter.info("Done. When this has run on all nodes, start each with `corral broker` and the same file.")
+    reporter.info("Done. When this has run on all nodes, start each with `corral broker PROPERTIES` and the same file.")
 
 
 def _plan(

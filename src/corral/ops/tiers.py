@@ -328,7 +328,7 @@ async def _wait_for_brokers(is_done: Callable[[], Awaitable[bool]]) -> None:
     backoff = Backoff(0.1, 1, timeout_s=_BROKERS_S, clock=asyncio.get_running_loop().time)
     while not await is_done():
         if backoff.expired:
-            raise OpsError("the brokers do not run, or cannot write to the store: see `corral doctor`")
+            raise OpsError("the brokers do not run, or cannot write to the store: see `corral doctor PROPERTIES`")
         await asyncio.sleep(backoff.next())
 
 

@@ -5,6 +5,7 @@ pyiceberg is imported only for a table: it is an extra, and takes more than a se
 
 from __future__ import annotations
 
+import shlex
 import shutil
 from typing import TYPE_CHECKING, Any
 
@@ -36,7 +37,9 @@ def open_writer(home: Path, name: str, *, is_shared: bool = False, clock: Clock 
     link = read_link(directory)
     if link is None:
         if is_shared:
-            raise TimelineError(f"processes can share only an Iceberg table: run corral timeline convert {name}")
+            raise TimelineError(
+                f"processes can share only an Iceberg table: run `corral timeline convert {shlex.quote(name)}`"
+            )
         return DataSet(directory, clock=clock)
     require_pyiceberg()
     from corral.timeline.iceberg.table import IcebergTable
@@ -70,7 +73,10 @@ def check_link(directory: Path, wanted: Link | None) -> None:
         return
     name = directory.name
     if stored is None:
-        raise TimelineError(f"{name} is a folder, not an Iceberg table: run corral timeline convert {name}")
+        raise TimelineError(
+            f"{name} is a folder, not an Iceberg table: run"
+            f" `corral timeline convert {shlex.quote(name)} {wanted.options()}`"
+        )
     raise TimelineError(f"{name} is stored with {stored.options()}: use these options, or none")
 
 

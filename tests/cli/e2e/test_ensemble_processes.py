@@ -18,6 +18,7 @@ import corral
 from corral.cli.main import corral as command
 from corral.testing import Server
 from corral.zookeeper.server.config import load
+from tests.support.cli.recommendations import follow, message_of
 from tests.support.interop.peers import free_base_port
 from tests.support.waiting import wait_until
 
@@ -59,8 +60,7 @@ def test_life_of_an_ensemble(directory: Path) -> None:
             await zk.persist(lambda: zk.ensure("/a"))
             await zk.persist(lambda: zk.set("/a", value))
 
-    result = run("ensemble", "start", directory)
-    assert result.exit_code == 0, result.output
+    follow(message_of("cli/clusters/ensemble.py", "ensemble start", directory), "ensemble start")
     assert "already running" in run("start", directory / "1" / "zoo.cfg").output
     found = modes(directory)
     assert sorted(found.values()) == ["follower", "follower", "leader", "observer"]

@@ -21,6 +21,7 @@ from corral.ops.secure_znodes import TOOL_TREES
 from corral.system.settings.errors import ConfigError
 from corral.testing import Server
 from tests.support.certificates import write_pem, write_trust
+from tests.support.cli.recommendations import follow
 
 BROKERS, APP, EVE = (Acl("x509", f"CN={name}") for name in ("server", "app", "eve"))
 WORLD_READS = Acl("world", "anyone", "r")
@@ -84,6 +85,13 @@ def cluster(tmp_path):
             for path in ("/mysql_replicator/tasks", "/corral_move/m", "/app/data", "/other"):
                 admin.ensure(path)
         yield cluster
+
+
+def test_the_advice_of_the_doctor_closes_the_znodes(cluster):
+    cluster.configure("zookeeper.set.acl=true", "zookeeper.acl.private=true")
+    (finding,) = asyncio.run(check_znode_acls(read(cluster.properties).config))
+    follow(finding.remedy, "secure-znodes", cluster.properties, cluster.admin_file)
+    assert cluster.findings() == []
 
 
 def test_close_in_two_stages_and_open_again(cluster):

@@ -24,6 +24,7 @@ from corral.mysql.source.database import Source
 from corral.mysql.source.start_position import read_position
 from corral.mysql.verify.comparison import TableResult
 from corral.mysql.verify.repair import Repair
+from tests.support.cli import recommendations
 from tests.support.interop.databases import PASSWORD, Database
 from tests.support.interop.peers import LOOPBACK
 from tests.support.interop.replicated import LIMIT_S, Task, address, difference
@@ -432,20 +433,36 @@ def test_a_repair_keeps_what_is_written_at_the_target_meanwhile(
     assert second.run("SELECT v FROM meanwhile.t WHERE id = 2") == ((3,),)
 
 
+def test_the_recommended_repair_corrects_the_target(pair: tuple[Database, Database], tmp_path: Path) -> None:
+    there, back = two_way(pair, "advised")
+    pair[1].run("SET sql_log_bin = 0", "UPDATE advised.t SET v = 2")
+    with there, back:
+        there.catch_up()
+        back.catch_up()
+        advice = recommendations.message_of("mysql/pipeline/run.py", "replicator verify")
+        recommendations.follow(advice, "replicator verify", write_tasks(tmp_path, there), typed="y\n")
+        recommendations.follow("corral replicator verify TASKS", "replicator", tmp_path / "tasks.toml")
+    assert pair[1].run("SELECT v FROM advised.t") == ((1,),)
+
+
+def write_tasks(directory: Path, *tasks: Task) -> Path:
+    lines = []
+    for task in tasks:
+        lines += [f"[tasks.{task.settings.name}]", f'include = ["{tasks[0].settings.name}"]', "two_way = true"]
+        for side, server in (("source", task.source), ("target", task.target)):
+            lines += [
+                f'{side} = {{host = "{LOOPBACK}", port = {server.port}, user = "corral", password = "{PASSWORD}"}}'
+            ]
+    (directory / "tasks.toml").write_text("\n".join(lines))
+    return directory / "tasks.toml"
+
+
 def test_the_order_of_a_file_does_not_decide_whose_rows_are_deleted(
     pair: tuple[Database, Database], tmp_path: Path
 ) -> None:
     there, back = two_way(pair, "undecided")
     pair[1].run("SET sql_log_bin = 0", "INSERT INTO undecided.t VALUES (2, 2)")
-    lines = []
-    for task in (there, back):
-        lines += [f"[tasks.{task.settings.name}]", 'include = ["undecided"]', "two_way = true"]
-        for side, server in (("source", task.source), ("target", task.target)):
-            lines += [
-                f'{side} = {{host = "{LOOPBACK}", port = {server.port}, user = "corral", password = "{PASSWORD}"}}'
-            ]
-    (tmp_path / "tasks.toml").write_text("\n".join(lines))
-    command = [str(tmp_path / "tasks.toml"), "--repair", "--yes", "--patience", "0"]
+    command = [str(write_tasks(tmp_path, there, back)), "--repair", "--yes", "--patience", "0"]
     result = CliRunner().invoke(verify, command)
     assert (result.exit_code, result.output.count("choose with --task")) == (1, 2)
     # With a choice, the repair begins, and finds that the tasks are stopped.

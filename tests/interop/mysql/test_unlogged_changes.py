@@ -16,6 +16,7 @@ from corral.mysql.settings import TaskSettings, Topics
 from corral.mysql.sinks.topic_sink import TopicSink
 from corral.mysql.source.start_position import read_position
 from corral.testing import Broker
+from tests.support.cli.recommendations import follow
 from tests.support.interop.databases import Database
 from tests.support.interop.replicated import Task
 from tests.support.waiting import wait_until
@@ -142,8 +143,7 @@ def test_the_advice_after_a_cascade_gives_the_sum_of_the_table(servers, tmp_path
     flow.use_prefix("again")
     with flow.task:
         flow.change()
-        assert "run `corral timeline delete orders` first" in flow.total()
-        CliRunner().invoke(timeline, ["delete", "orders", "--yes", "--data-dir", str(tmp_path)])
+        follow(flow.total(), "timeline delete", typed="y\n")
         wait_until(lambda: flow.total() == "5")
 
 

@@ -37,6 +37,7 @@ from corral.move.slots import Slots
 from corral.move.verify import consuming
 from corral.move.worker import Worker
 from corral.testing import Broker
+from tests.support.cli.recommendations import follow
 from tests.support.kafka.random_cluster import (
     LIMIT_S,
     MONTH_AGO_MS,
@@ -292,7 +293,7 @@ def test_kept_offsets_with_deleted_records(brokers):
         assert loss in command("move", name, *ends, "--topic", "kept", status=1)
     source.create_topic("also-kept")
     command("move", "run", "--once", "--keep-offsets", *ends, "--name", "kept", "--topic", "also-kept")
-    move(brokers, "kept", "run", "--once", "--accept-losses")
+    follow(output, "move run", ["--once", "--keep-offsets", *ends, "--topic", "kept*"])
     assert f"Warning: {loss} (accepted)" in move(brokers, "kept", "verify")
     move(brokers, "kept", "promote")
     delete_topic(source, "kept")
@@ -572,10 +573,11 @@ def test_a_streams_application_moves_with_its_state_and_without_what_it_has_purg
     assert "deleted" not in move(brokers, "words", "status")
     assert "4 records copied" in move(brokers, "words", "run", "--once")
     write(source, changelog, range(3))
-    assert f"{changelog}-0 has state of words" in move(brokers, "words", "cutover", "words", status=1)
+    refusal = move(brokers, "words", "cutover", "words", status=1)
+    assert f"{changelog}-0 has state of words" in refusal
     ends = ["--from", source.address, "--to", brokers[1].address, "--name", "words", "--topic", repartition]
     assert f"also reads {changelog}, left out" in command("move", "cutover", "words", "--dry-run", *ends)
-    move(brokers, "words", "run", "--once")
+    follow(refusal, "move run", add="--once")
     write(source, "words-v2-counts-changelog", range(3))
     assert "from 6 to 0" in move(brokers, "words", "cutover", "words")
     # Records that the application has not processed are lost like any others.

@@ -10,6 +10,7 @@ from click.testing import CliRunner
 from corral import client
 from corral.cli.replicator.tasks import task
 from corral.testing import Server
+from tests.support.cli.recommendations import follow, message_of
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -42,6 +43,9 @@ def test_tasks_belong_to_the_identities_in_the_acl(tmp_path: Path) -> None:
         assert run("ann", "create", str(tmp_path / "tasks.toml")) == "shop: created\n"
         for stranger in (None, "bob"):
             assert "refuses this client" in run(stranger, "stop", "shop")
-        assert run("ann", "set-acl", "sasl:ann:cdrwa", "sasl:bob:cdrwa") == "The ACL of 3 znodes is set.\n"
+        both, done = ["sasl:ann:cdrwa", "sasl:bob:cdrwa"], "The ACL of 3 znodes is set.\n"
+        assert follow(run("bob", "stop", "shop"), "replicator", both, tmp_path / "ann") == done
+        logged = message_of("ops/replicator.py", "replicator")
+        assert follow(logged, "replicator", both, server.address, tmp_path / "bob") == done
         assert run("bob", "stop", "shop") == "shop: stopped\n"
         assert asyncio.run(identities()) == {frozenset({"ann", "bob"})}

@@ -220,7 +220,8 @@ def test_a_command_waits_for_the_outcome(server: Server, tmp_path: Path, monkeyp
             return result.exit_code, result.output.partition(": see")[0]
 
         await scene.registry.create("shop", SETTINGS)
-        no_worker = "shop: no worker\nNo process runs it: start one with `corral replicator core`.\n"
+        worker = f"corral replicator core --zookeeper {server.address}"
+        no_worker = f"shop: no worker\nNo process runs it: start one with `{worker}`.\n"
         assert await command("start shop") == (0, no_worker)
         await scene.start("one")
         await scene.until("shop", lambda task: task.report.worker == "one")

@@ -15,6 +15,7 @@ from corral.node.startup import read_storage
 from corral.ops.processes.broker_arguments import is_port_taken
 from corral.ops.processes.node_status import ask_controller
 from corral.system.net.address import parse_address
+from tests.support.cli.recommendations import follow
 from tests.support.nodes import Nodes
 from tests.support.waiting import LIMIT_S, until, wait_until
 
@@ -92,8 +93,7 @@ def test_a_node_and_its_member_end_together(tmp_path: Path) -> None:
             assert not is_port_taken(controller)
 
             (nodes.data(1) / "__cluster_metadata-1").rename(tmp_path / "lost")
-            assert "corral recover --new-cluster" in corral("broker", path, status=1)
-            corral("recover", path, "--new-cluster")
+            follow(corral("broker", path, status=1), "recover --new-cluster", path)
             start()
             assert "orders" in corral("topic", "list", "-b", nodes.brokers[1])
         finally:

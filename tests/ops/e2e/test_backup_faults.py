@@ -186,7 +186,7 @@ def test_a_late_write_does_not_spoil_a_finished_backup(brokers, tmp_path, monkey
         return write(archive, name, data)
 
     monkeypatch.setattr(Archive, method, write_late)
-    assert "another `corral backup`" in command("backup", tmp_path, "-b", source.address, status=1)
+    assert "another backup command" in command("backup", tmp_path, "-b", source.address, status=1)
     command("restore", tmp_path, "-b", target.address, "--yes")
     assert values(target, "both") == values(source, "both")
 

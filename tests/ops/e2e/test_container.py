@@ -167,4 +167,4 @@ def test_a_volume_of_apache_kafka_needs_the_takeover(tmp_path):
         wait_for(variables, 200)
         tool = ("/opt/kafka/bin/kafka-topics.sh", f"--bootstrap-server=127.0.0.1:{port}")
         assert run({}, *tool, "--list").stdout == "orders\n"
-        assert "use `corral topic`" in run({}, *tool, "--create", "--topic", "orders").stderr
+        assert "see `corral topic --help`" in run({}, *tool, "--create", "--topic", "orders").stderr

@@ -10,6 +10,7 @@ from corral.system.errors import DiskError, StorageError
 from corral.zookeeper.storage.errors import CorruptLogError, LogGapError
 from corral.zookeeper.storage.txnlog import EndKind, LogReader, TxnLogWriter, read_from
 from corral.zookeeper.storage.txnlog.format import FRAME, HEADER, frame_entries
+from tests.support.cli.recommendations import follow
 from tests.support.faulty_disk import FailingFileSystem, input_output_error
 from tests.support.zookeeper.log_entries import append, set_data, write_log
 
@@ -132,6 +133,19 @@ def test_a_flipped_bit_anywhere_is_refused_naming_file_and_offset(tmp_path: Path
             assert (refusal.value.path, refusal.value.offset) == (path, start)
             assert f"{path} at offset {start}: " in str(refusal.value)
             assert "corral log repair" in str(refusal.value)
+
+
+def test_the_advice_for_a_flipped_bit_restores_the_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    (directory := tmp_path / "my logs").mkdir()
+    path = put(directory / "log.1", record(1), record(2), record(3))
+    flip(path, len(HEADER) + len(record(1)) + 20)
+    with pytest.raises(CorruptLogError) as refusal:
+        zxids_in(directory)
+    assert str(refusal.value.offset) in follow(refusal.value, "log verify", status=1)
+    follow(refusal.value, "log repair")
+    (tmp_path / "repaired-log.1").replace(path)
+    assert zxids_in(directory) == [1, 2, 3]
 
 
 def test_a_flipped_bit_among_zeros_is_no_hole(tmp_path: Path) -> None:

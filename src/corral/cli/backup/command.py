@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -106,11 +107,14 @@ def backup(
         click.echo(
             f"Saved {records} records. Topics: {len(plan.topics)}; groups with their offsets: {len(plan.groups)}."
         )
+    # The services are placeholders, because a backup is restored into an empty or another cluster.
+    services = (" --zookeeper HOST:PORT" if plan.has_znodes else "") + (" -b HOST:PORT" if plan.has_topics else "")
+    command = f"corral restore {shlex.quote(destination)}{services}"
     if missing:
         _print_missing(missing)
-        click.echo(f"The backup is INCOMPLETE. What it has can be restored with: corral restore {destination}")
+        click.echo(f"The backup is INCOMPLETE. What it has can be restored with: {command}")
         raise click.exceptions.Exit(INCOMPLETE)
-    click.echo(f"Every object was read again and is intact. Restore with: corral restore {destination}")
+    click.echo(f"Every object was read again and is intact. Restore with: {command}")
 
 
 @click.command()

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import click
 
+from corral.cli.advice import complete_advice
 from corral.cli.clusters import scaling
 from corral.cli.clusters.member_table import print_members, print_quorum
 from corral.cli.clusters.options import checked_target, listen_options, remote_options, target_argument
@@ -174,7 +175,7 @@ def init_remotely(
     except OSError as error:
         raise click.ClickException(f"cannot write {target}: {error.strerror}") from error
     click.echo("".join(lines), nl=False)
-    click.echo(f"Start them: corral cluster start {shlex.quote(str(target))}")
+    click.echo(complete_advice(f"Start them: corral cluster start {shlex.quote(str(target))}"))
     if admin_properties is not None:
         click.echo(f"Connect:    --command-config {shlex.quote(str(admin_properties))}")
 
@@ -284,6 +285,8 @@ def status(target: Path | None, remote: Remote, cluster: Cluster, as_json: bool)
 
 def print_report(found: dict[str, Any], *, as_json: bool) -> None:
     """Print first what is wrong, and then the brokers."""
+    for finding in found["findings"]:
+        finding["remedy"] = complete_advice(finding["remedy"])
     if as_json:
         print_json(found)
         return

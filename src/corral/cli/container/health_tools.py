@@ -57,7 +57,7 @@ def _demand(words: tuple[str, ...], *accepted: str, remedy: str) -> None:
 @cluster_options
 def topics(cluster: Cluster, topic: str | None, words: tuple[str, ...]) -> None:
     """With --list or --describe, print the names of the topics."""
-    _demand(words, "--list", "--describe", remedy="use `corral topic`")
+    _demand(words, "--list", "--describe", remedy="see `corral topic --help`")
     if topic is not None:
         cluster.partitions_of(topic)
     for name in [topic] if topic else cluster.run(describe_cluster).topics:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from corral.cli.advice import complete_advice
 from corral.cli.options import existing_file
 from corral.ops.cluster_names import configurations_in, find_addresses, is_host_list
 from corral.ops.doctor.coordination import worst_first
@@ -62,7 +63,9 @@ def doctor(
     name = target or brokers or zookeeper or os.environ.get("CORRAL_BOOTSTRAP") or _DEFAULT
     # The members of a cluster report the same about each other, which this shows once.
     found = worst_first(
-        finding for member in _members(name) for finding in examine(member, properties, client_configuration)
+        finding._replace(remedy=complete_advice(finding.remedy))
+        for member in _members(name)
+        for finding in examine(member, properties, client_configuration)
     )
     worst = max((each.level for each in found), default=Level.ADVICE)
     if as_json:

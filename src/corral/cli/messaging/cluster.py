@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, Self, Type
 import click
 from click.core import ParameterSource
 
+from corral.cli.advice import complete_advice, completing_errors
 from corral.cli.options import existing_file
 from corral.cli.output import report_errors
 from corral.kafka.admin.cluster import describe_cluster, describe_topics
@@ -95,7 +96,7 @@ class Cluster:
 
     def notify(self, text: str) -> None:
         """Show a line that is not part of the output."""
-        click.echo(text, err=True)
+        click.echo(complete_advice(text), err=True)
 
     def partitions_of(self, topic: str, chosen: Collection[int] = ()) -> list[TopicPartition]:
         """The chosen partitions of a topic, or all. Raises click.ClickException if one does not exist."""
@@ -242,6 +243,7 @@ def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
     )
     @click.option("-X", "overrides", multiple=True, metavar="NAME=VALUE", help="A setting of librdkafka.")
     @functools.wraps(command)
+    @completing_errors()
     def with_cluster(servers: str, properties: Path | None, overrides: tuple[str, ...], **others: Any) -> Any:
         settings = {}
         if click.get_current_context().get_parameter_source("servers") is ParameterSource.COMMANDLINE:

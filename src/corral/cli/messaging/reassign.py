@@ -80,7 +80,7 @@ def reassign(
     if not dry_run:
         carry_out(cluster, proposal, throttle, wait=not no_wait)
         if proposal.moves and not no_wait:
-            click.echo("Done. Let the new replicas lead where they should: corral topic elect", err=True)
+            cluster.notify("Done. Let the new replicas lead where they should: corral topic elect")
 
 
 def parse_ids(given: str, option: str) -> list[int]:

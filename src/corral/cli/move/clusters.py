@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from corral.cli.advice import completing_errors
 from corral.cli.messaging.cluster import load_properties
 from corral.cli.options import existing_file
 from corral.kafka.client.blocking import run_blocking
@@ -80,6 +81,7 @@ def two_clusters(command: Callable[..., Any]) -> Callable[..., Any]:
     )
     @click.option("--name", default=MOVE, show_default=True, help="Separates moves into the same cluster.")
     @functools.wraps(command)
+    @completing_errors()
     def with_clusters(
         source: str,
         target: str,

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from corral.cli.advice import complete_advice
 from corral.cli.move.clusters import ALL_TOPICS, MOVE, report, two_clusters, wait_option
 from corral.cli.move.cutover import cutover
 from corral.cli.move.progress import copying_bar
@@ -129,7 +130,7 @@ async def plan(source: CopyClient, target: CopyClient, patterns: tuple[str, ...]
     click.echo(f"Groups that can move: {', '.join(groups) or 'none'}")
     click.echo(f"ACLs to copy: {no_acls if acls is None else len(acls)}")
     click.echo(f"Quotas to copy: {'this user may not see them' if quotas is None else len(quotas)}")
-    click.echo(_NOT_COPIED)
+    click.echo(complete_advice(_NOT_COPIED))
     click.echo(
         f"Unless it keeps offsets, an interrupted run leaves aborted copies at the target: {NEEDS_READ_COMMITTED}."
     )

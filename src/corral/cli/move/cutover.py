@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from corral.cli.advice import complete_advice
 from corral.cli.move.clusters import report, two_clusters
 from corral.cli.options import dry_run_option
 from corral.kafka.client.errors import ClientError
@@ -84,6 +85,6 @@ async def _prepare(group_cutover: Cutover, group: str, wait_s: float, *, force: 
                     raise CopyError(str(error)) from error
                 raise
             if not is_told:
-                click.echo(f"Waiting: {error}", err=True)
+                click.echo(complete_advice(f"Waiting: {error}"), err=True)
                 is_told = True
         await asyncio.sleep(backoff.next())

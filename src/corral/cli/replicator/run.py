@@ -11,6 +11,7 @@ from pathlib import Path
 import click
 
 from corral import client
+from corral.cli.advice import complete_advice
 from corral.cli.options import any_file, client_configuration_option, log_level_option
 from corral.cli.replicator.service import explained
 from corral.cli.replicator.task_changes import change_task
@@ -80,7 +81,8 @@ def run(
 
     def announce(running: ReplicatorProcess) -> None:
         click.echo(f"Copying {', '.join(tables)}. To look at the tasks, in another terminal:")
-        click.echo(f"    {own_command()} replicator task list --zookeeper {running.service.address}")
+        command = complete_advice(f"corral replicator task list --zookeeper {running.service.address}")
+        click.echo("    " + own_command() + command.removeprefix("corral"))
 
     try:
         with explained():

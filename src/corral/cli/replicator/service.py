@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from corral import client
+from corral.cli.advice import completing_errors
 from corral.cli.options import client_configuration_option
 from corral.mysql.tasks.paths import ROOT
 from corral.ops.replicator import Service
@@ -30,6 +31,7 @@ def zookeeper_options(function: Callable[..., None]) -> Callable[..., None]:
     )
     @client_configuration_option
     @functools.wraps(function)
+    @completing_errors()
     def command(zookeeper: str, client_configuration: Path | None, **others: Any) -> None:
         function(zookeeper=Service(zookeeper, client_configuration), **others)
 
@@ -48,5 +50,6 @@ def explained() -> Iterator[None]:
     except (client.NoAuthError, client.AuthFailedError, client.AuthenticationRequiredError) as error:
         raise click.ClickException(
             f"the coordination service refuses this client ({error}): give --client-configuration with an identity"
-            f" that the ACL of {ROOT} names; 'corral replicator task set-acl' changes that ACL"
+            f" that the ACL of {ROOT} names. Such an identity can change that ACL with"
+            " `corral replicator task set-acl SCHEME:ID:PERMISSIONS --client-configuration FILE`"
         ) from error

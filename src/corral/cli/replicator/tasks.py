@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import getpass
 import json
+import shlex
 import sys
 import time
 from datetime import datetime
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from corral import client
+from corral.cli.advice import complete_advice
 from corral.cli.options import existing_file, json_option
 from corral.cli.output import print_json, print_rows, report_errors
 from corral.cli.replicator.processes import service_options
@@ -110,7 +112,7 @@ def _describe(found: Task) -> Iterator[tuple[str, object]]:
         yield "conflicts", f"{report.conflicts} rows"
     if report.at_ms:
         yield "reported", f"{max(0, time.time_ns() // 1_000_000 - report.at_ms) // 1000} s ago"
-    yield "workers", ", ".join(found.workers) or "none: start `corral replicator core`"
+    yield "workers", ", ".join(found.workers) or f"none: start `{_worker_command(found.group)}`"
     if found.group:
         yield "group", found.group
     if report.position:
@@ -165,6 +167,12 @@ def create(file: Path, group: str | None, zookeeper: Service, key_file: Path) ->
     _with_registry(zookeeper, work, key_file)
 
 
+def _worker_command(group: str | None) -> str:
+    """A worker takes the tasks of a group only if it is given that group."""
+    option = f" --group {shlex.quote(group)}" if group else ""
+    return complete_advice(f"corral replicator core{option}")
+
+
 def _ask(name: str, zookeeper: Service, ask: Callable[[Registry], Awaitable[object]]) -> None:
     """Ask for something, and wait a while for the outcome. Exits with 1 if the task should run, and has failed."""
 
@@ -177,9 +185,9 @@ def _ask(name: str, zookeeper: Service, ask: Callable[[Registry], Awaitable[obje
     state, should_run = found.state, found.control.wanted is Wanted.RUNNING
     reason = f": {found.report.reason}" if state in (State.FAILED, State.RETRYING) else ""
     click.echo(f"{name}: {state.value}{reason}")
-    look = f"see `corral replicator task status {name}`."
+    look = complete_advice(f"see `corral replicator task status {name}`.")
     if should_run and not found.workers:
-        click.echo("No process runs it: start one with `corral replicator core`.", err=True)
+        click.echo(f"No process runs it: start one with `{_worker_command(found.group)}`.", err=True)
     elif not is_known and found.report.request < found.control.number:
         click.echo(f"Its worker has not taken the request yet: {look}", err=True)
     elif state is State.RETRYING:

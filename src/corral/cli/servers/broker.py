@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import logging
+import shlex
 import socket
 import sys
 from typing import TYPE_CHECKING, Final
@@ -45,7 +46,9 @@ def announce(services: Services) -> None:
         return
     (endpoint, *_) = services.broker.endpoints
     place = str(Address(endpoint.host, endpoint.port))
-    option = "" if place == DEFAULT_ADDRESS else f" -b {place}"
+    option = "" if place == DEFAULT_ADDRESS else f" -b {shlex.quote(place)}"
+    if endpoint.security_protocol != "PLAINTEXT":
+        option += " --command-config CLIENT_PROPERTIES"
     click.echo(f"Corral {__version__} is ready for Kafka clients on {place}. Try, in another terminal:")
     click.echo(f"    echo hello | {own_command()} topic produce{option} greetings")
     click.echo(f"    {own_command()} topic consume{option} greetings")

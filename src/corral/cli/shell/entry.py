@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from corral.cli.advice import complete_advice
 from corral.cli.options import any_file
 from corral.cli.shell.arguments import split
 from corral.cli.shell.errors import CommandError
@@ -160,7 +161,9 @@ async def _serve(made: Shell, hosts: str, words: Sequence[str]) -> None:
             if not made.status:
                 for effect in made.passing_effects(words):
                     made.output.message(
-                        f"{effect} ended with this command; run corral shell without a command to keep it."
+                        complete_advice(
+                            f"{effect} ended with this command; run `corral shell` without a command to keep it."
+                        )
                     )
             return
         while not made.is_over and (line := await _next_line()):

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import shlex
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 import click
 
+from corral.cli.advice import complete_advice
 from corral.cli.options import json_option
 from corral.cli.output import print_error, print_json, print_rows
 from corral.cli.timeline.options import with_data
@@ -109,11 +111,11 @@ def status(home: Path, name: str | None, as_json: bool) -> None:
         if counts.unparseable:
             click.echo(f"  cannot be read: {counts.unparseable:,}")
         if counts.unparseable or counts.processedWithError:
-            click.echo(f"  the reasons: corral timeline errors {each}")
+            click.echo(complete_advice(f"  the reasons: corral timeline errors {shlex.quote(each)}"))
         if missed:
             click.echo(f"  deleted by the topic before they were read: {missed:,}")
         for warning in warnings:
-            click.echo(f"  warning: {warning}")
+            click.echo(complete_advice(f"  warning: {warning}"))
         for place, offset in offsets.items():
             click.echo(f"  {place}: up to offset {offset}")
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from corral.cli.advice import completing_errors
 from corral.cli.messaging.cluster import load_properties
 from corral.cli.options import existing_file
 from corral.cli.output import report_errors, report_storage_errors
@@ -53,6 +54,7 @@ def with_data(command: Callable[..., Any]) -> Callable[..., Any]:
         help="Where the datasources are.",
     )
     @functools.wraps(command)
+    @completing_errors()
     def with_errors(**arguments: Any) -> None:
         try:
             from corral.timeline.errors import TimelineError

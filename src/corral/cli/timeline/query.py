@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from corral.cli.advice import complete_advice
 from corral.cli.csv_output import CsvCells, spreadsheet_option
 from corral.cli.options import json_option
 from corral.cli.output import print_rows, write_line
@@ -48,7 +49,7 @@ def query(
     with open_database(home, spark) as database:
         statement = prepare(database, text, now_ms=Clock().wall_ms(), context=context, shows_estimates=True)
         for warning in statement.warnings:
-            click.echo(f"Warning: {warning}", err=True)
+            click.echo(complete_advice(f"Warning: {warning}"), err=True)
         with run(database, statement) as result:
             writer = Writer(result, statement, "csv" if as_csv else "objectLines", Headers(names=as_csv))
             if not (as_csv or as_json):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
 import threading
 import time
@@ -12,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from corral.cli.advice import complete_advice
 from corral.cli.messaging.cluster import Cluster, explain
 from corral.cli.options import client_configuration_option, existing_file, json_option
 from corral.cli.output import print_error, print_json, print_rows, report_errors
@@ -166,7 +168,11 @@ def run(
         if place.port is not None:
             stack.enter_context(serving(home, place, tasks))
         if not once and not as_json:
-            click.echo(f"Reading {', '.join(names)} until you stop it. In another terminal: corral timeline status")
+            click.echo(
+                complete_advice(
+                    f"Reading {', '.join(names)} until you stop it. In another terminal: corral timeline status"
+                )
+            )
         failures = _run_showing_progress(tasks, stopped)
     for task in tasks:
         result = (
@@ -176,7 +182,7 @@ def run(
             print_json(result)
         else:
             for warning in task.warnings:
-                print_error(f"Warning: {task.name}: {warning}")
+                print_error(complete_advice(f"Warning: {task.name}: {warning}"))
             click.echo(_summarize(task))
     skipped = ", ".join(
         f"{count:,} of {task.name}" for task in tasks if (count := task.counts.unparseable + task.missed)
@@ -200,7 +206,7 @@ def _summarize(task: Task) -> str:
     if task.missed:
         summary += f", {task.missed:,} deleted by the topic before they were read"
     if counts.processedWithError or counts.unparseable:
-        summary += f"; the reasons: corral timeline errors {task.name}"
+        summary += complete_advice(f"; the reasons: corral timeline errors {shlex.quote(task.name)}")
     return summary
 
 

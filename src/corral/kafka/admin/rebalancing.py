@@ -207,5 +207,6 @@ def _require_leaders(proposal: Proposal) -> None:
             holders = " or ".join(map(str, partition.in_sync or partition.replicas))
             raise PlanError(
                 f"broker {holders} holds the last copy of {partition.topic_partition}, which has no leader. Start that"
-                " broker. If its disk is lost, delete the topic, or accept an older copy: corral topic elect --unclean"
+                " broker. If its disk is lost, delete the topic, or accept an older copy:"
+                f" corral topic elect {partition.topic} --unclean"
             )

@@ -64,8 +64,9 @@ async def wait_for_other_leaders(
                 log.error(
                     "This broker has no records, but the cluster takes it for the only one that has all of %s. If it "
                     "led, the other replicas would delete theirs, so it waits. Is its disk mounted? Else start the "
-                    "other brokers, and let them lead with what they have: corral topic elect --unclean. If those are "
-                    "lost, too, start this one with unclean.leader.election.enable=true",
+                    "other brokers, and let them lead with what they have:"
+                    " `corral topic elect --unclean -b HOST:PORT`. "
+                    "If those are lost, too, start this one with unclean.leader.election.enable=true",
                     text,
                 )
                 shown = names

@@ -96,12 +96,14 @@ class ClusterMember:
                 raise IdentityError(
                     f"the log directories belong to the KRaft cluster {stored_cluster_id}, but this broker has reached "
                     f"cluster {self.cluster_id}. Start it with the node's own file, which has process.roles. "
-                    "`corral recover --new-cluster` moves the records into this cluster, but no settings, ACLs or users"
+                    "`corral recover --new-cluster BROKER_ARGUMENTS` moves the records into this cluster,"
+                    " but no settings, ACLs or users"
                 )
             raise IdentityError(
                 f"the log directories belong to cluster {stored_cluster_id}, but zookeeper.connect leads to cluster "
                 f"{self.cluster_id}; correct zookeeper.connect, or use other log.dirs. If the coordination service has "
-                "lost its data, `corral recover --new-cluster` creates the topics again from these directories"
+                "lost its data,"
+                " `corral recover --new-cluster BROKER_ARGUMENTS` creates the topics again from these directories"
             )
         if broker_id >= 0 and stored_broker_id not in (None, broker_id):
             raise IdentityError(

@@ -20,7 +20,7 @@ def log_waiting(waiting: Mapping[tuple[int, ...], Sequence[PartitionKey]]) -> No
     for brokers, partitions in waiting.items():
         log.warning(
             "%s: no leader, because no running replica is known to have every acknowledged record. Waiting for %s. "
-            "If that is lost for good, accept the loss with `corral topic elect --unclean`",
+            "If that is lost for good, accept the loss with `corral topic elect --unclean -b HOST:PORT`",
             *(_names(partitions), " and ".join(f"broker {broker}" for broker in brokers)),
         )
 

@@ -265,7 +265,11 @@ class Term:
     async def _read_topics(self) -> None:
         names = set(await self._zookeeper.get_children(TOPICS, watch=self._later(self._read_topics)))
         async for gone in in_turns(sorted(self.cluster.topics.keys() - names), _EVENT_US):
-            log.warning("the znode of topic %s is gone without a deletion. Its logs stay: see `corral recover`", gone)
+            log.warning(
+                "the znode of topic %s is gone without a deletion. Its logs stay:"
+                " `corral recover BROKER_ARGUMENTS` makes a topic of them again",
+                gone,
+            )
             self.cluster.forget_topic(gone)
         for some in slices(sorted(names - self.cluster.topics.keys()), _READS_AT_ONCE):
             await self._read_assignments(some)

@@ -154,7 +154,9 @@ def _state(result: Conversion, name: str, partition: PartitionRecord) -> znodes.
         isr, is_recovering = partition.last_known_elr[:1], True
         result.notes.append(f"{name} has no replica that surely has all records. Its last leader, {isr[0]}, will lead")
     elif not isr:
-        result.notes.append(f"{name} has no replica that may lead. After the start: corral topic elect --unclean")
+        result.notes.append(
+            f"{name} has no replica that may lead. After the start: corral topic elect --unclean -b HOST:PORT"
+        )
     elr = tuple(broker for broker in partition.eligible_leader_replicas or () if broker not in isr)
     return znodes.PartitionState(znodes.NO_LEADER, partition.leader_epoch, tuple(isr), 0, is_recovering, elr)
 
@@ -163,7 +165,7 @@ def _topic_config(result: Conversion, topic: str, config: Mapping[str, str]) -> 
     if config.get("remote.storage.enable", "").strip().lower() == "true":
         result.omissions.append(
             f"the RECORDS of topic {topic} that are only in Apache's tiered storage, and the topic's tiering. "
-            "`corral move` copies them from the running cluster"
+            "`corral move run --from OLD --to NEW` copies them from the running cluster"
         )
         config = {key: text for key, text in config.items() if not key.startswith(_TIERING_KEYS)}
     kept = {}

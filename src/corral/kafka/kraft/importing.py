@@ -88,7 +88,7 @@ async def _check_import(zookeeper: Client, takeover: Takeover, *, has_partitions
             f"the controllers have imported KRaft's metadata up to offset {imported.end.offset}, and lack topics,"
             f" configs, users or ACLs of this node's copy, which ends at {takeover.end.offset}. Nothing was changed."
             " Stop all nodes, give the controllers their own volumes, and take those over. To go on with what the"
-            " controllers have, stop the brokers and run `corral recover --new-cluster` for each",
+            " controllers have, stop the brokers and run `corral recover --new-cluster BROKER_ARGUMENTS` for each",
             takeover.directory,
         )
 

@@ -263,7 +263,10 @@ _CONTROL_RECORDS: Final[dict[int, type[Message] | None]] = {
     6: VotersRecord,
 }
 _CONTROL_KEY: Final = struct.Struct(">hh")
-_TOO_NEW: Final = "is unknown. Corral reads the metadata of Kafka 3.3 to 4.4; copy a newer cluster with `corral move`"
+_TOO_NEW: Final = (
+    "is unknown. Corral reads the metadata of Kafka 3.3 to 4.4; copy a newer cluster with"
+    " `corral move run --from OLD --to NEW`"
+)
 
 
 def decode_record(value: bytes) -> Message | None:

@@ -25,7 +25,7 @@ BOOTSTRAP_CHECKPOINT: Final = "bootstrap.checkpoint"
 _VERSION: Final = 1
 _OWNER_ONLY: Final = 0o600
 """The znodes contain SCRAM credentials."""
-COMMAND: Final = "`corral takeover server.properties`"
+COMMAND: Final = "`corral takeover PROPERTIES`"
 
 
 class LogPosition(NamedTuple):

@@ -121,7 +121,8 @@ def _warn_of_future(log: PartitionLog, now_ms: int) -> None:
                 log.future_segment = segment.base_offset
                 logger.warning(
                     "%s has a record with the timestamp %d, %d hours in the future. retention.ms deletes neither this "
-                    "segment nor a later one before that record expires. Delete it with `corral topic trim`, and set "
+                    "segment nor a later one before that record expires. Delete it and all earlier records with "
+                    "`corral topic trim TOPIC --partition NUMBER --before OFFSET -b HOST:PORT`, and set "
                     "message.timestamp.after.max.ms to refuse such records",
                     segment.path(LOG),
                     timestamp,

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import os
+import shlex
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -169,17 +170,17 @@ class Truncation:
             self._sync(needs_checkpoints=checkpointed != (log.high_watermark, log.synced.recovery_start))
 
     def _report(self) -> None:
-        log, files = self._log, len(self._kept)
+        log, files = self._log, sorted(map(str, self._kept))
         is_committed = self._kind is Kind.COMMITTED
         # A leader that has copied a compacted log lacks the epochs of which no record was left.
         doubt = ", unless the leader has only compacted them" if log.config.is_compacted else ""
         logger.log(
             logging.ERROR if is_committed else logging.WARNING,
-            "%s: offsets %d to %d are set aside (high watermark %d): %s. %s`corral log dump` reads them from %s%s",
+            "%s: offsets %d to %d are set aside (high watermark %d): %s. %sRead them with `corral log dump %s`%s",
             *(self._directory.name, self._first_cut, log.end_offset - 1, log.high_watermark, self._reason),
             f"The partition has lost committed records{doubt}. " if is_committed else "",
-            min(self._kept),
-            f" and {files - 1} more files" if files > 1 else "",
+            shlex.quote(files[0]),
+            f", and add the {len(files) - 1} later files" if len(files) > 1 else "",
         )
 
     def _account(self) -> None:

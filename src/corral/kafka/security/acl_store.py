@@ -206,7 +206,8 @@ class AclStore:
             if problem := entry_problem(entry):
                 effect = "denies every" if entry.permission == Permission.DENY else "allows no"
                 log.warning(
-                    "an ACL in %s %s client that its other fields match, because %s. Replace it with `corral acl`",
+                    "an ACL in %s %s client that its other fields match, because %s. Replace it: see"
+                    " `corral acl --help`",
                     *(znode_path(pattern), effect, problem),
                 )
         self.table.replace(pattern, entries)

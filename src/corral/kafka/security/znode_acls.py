@@ -112,7 +112,9 @@ async def warn_while_exposed(zookeeper: Client, *, is_private: bool) -> None:
             if exposed:
                 log.warning(
                     "znodes are open to every client of ZooKeeper, which bypasses the authorizer: %s%s. Set "
-                    "zookeeper.set.acl=true, then run `corral secure-znodes`; see docs/operations/securing.md",
+                    "zookeeper.set.acl=true, then run"
+                    " `corral secure-znodes PROPERTIES --client-configuration SUPER_USER_FILE`;"
+                    " see docs/operations/securing.md",
                     ", ".join(exposed[:3]),
                     " and others" if exposed[3:] else "",
                 )

@@ -49,7 +49,8 @@ _DEFAULTS: Final = f"brokers/{DEFAULT_ENTITY}"
 _MARKS: Final = (ALL_CORDONED, REPLACED_RATES)
 """Keys that the controller reads, and not the broker that has them."""
 _HOW_TO_EDIT: Final = (
-    "with `corral shell`. If the coordination service runs in the broker's process, start it alone for that:"
+    "with `corral shell --zookeeper HOST:PORT`. If the coordination service runs in the broker's process,"
+    " start it alone for that:"
     " `corral server --data-dir DIR`"
 )
 

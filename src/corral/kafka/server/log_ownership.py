@@ -173,7 +173,7 @@ class LogOwnership:
                 log.warning(
                     "%s belongs to no partition of this cluster. Unless its topic is being deleted, the logs of %s "
                     "stay as they are, without retention or compaction. To serve them again, stop the brokers and run "
-                    "`corral recover`. If they are not needed, stop this broker and delete them",
+                    "`corral recover BROKER_ARGUMENTS`. If they are not needed, stop this broker and delete them",
                     *(opened.directory, key[0]),
                 )
         if moved:
@@ -225,7 +225,7 @@ class LogOwnership:
             log.warning(
                 "%s stays as it is: the partition is assigned to other brokers, but no leader confirms that it has "
                 "these records. If the coordination service was restored from a backup, stop the brokers and run "
-                "`corral recover`. Otherwise stop this broker and delete the directory",
+                "`corral recover BROKER_ARGUMENTS`. Otherwise stop this broker and delete the directory",
                 opened.directory,
             )
             return
@@ -276,7 +276,7 @@ class LogOwnership:
                     state.delete_partition = False
                     log.warning(
                         "%s is not deleted with the topic %s, because it belongs to an earlier topic with this name. "
-                        "`corral recover` makes a topic of it again",
+                        "`corral recover BROKER_ARGUMENTS` makes a topic of it again",
                         *(doubtful[key].directory, key[0]),
                     )
         done(replicas.apply_stop_replica(request))

@@ -243,7 +243,10 @@ class Recovery:
         await self._zookeeper.ensure(path)
         await self._zookeeper.set(path, encode_config(settings))
         if internal is None:
-            self._report(f"{name}: its settings are lost, so it keeps all records. Set them with `corral topic alter`")
+            self._report(
+                f"{name}: its settings are lost, so it keeps all records. Set them with"
+                f" `corral topic alter {name} --set NAME=VALUE -b HOST:PORT` after the start"
+            )
 
     async def _has_transaction_state(self) -> bool:
         """Whether the coordinators have the state that belongs to these logs."""

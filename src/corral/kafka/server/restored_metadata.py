@@ -39,7 +39,8 @@ _STOP_WAIT_S: Final = 1.0
 """The last nodes of a cluster stop without a quorum."""
 _ADVICE: Final = (
     "If the controllers or the coordination service have a wrong volume, give them the right one. After a restore, stop"
-    " all brokers and run `corral recover` for each, unless that is done. Then check settings, users and ACLs"
+    " all brokers and run `corral recover BROKER_ARGUMENTS` for each, unless that is done. Then check settings,"
+    " users and ACLs"
 )
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import io
 import json
 import os
+import shlex
 import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING, BinaryIO, Final
@@ -85,7 +86,7 @@ class MarkedStore:
             raise StoreError(
                 f"{self._location} lacks the object {MARKER}, so it is not the store that this cluster has used. Is "
                 "its disk mounted, and remote.log.storage.location right? If the segments are lost for good, run "
-                f"`corral tiers init {self._location}`"
+                f"`corral tiers init {shlex.quote(self._location)}`"
             )
         try:
             write_marker(self._store, accepts_losses=False)

@@ -282,7 +282,10 @@ class Tier:
             if self._listing is not None or not self._is_listed(_LISTED_AGAIN_MS if self._is_doubted else 0):
                 self._is_doubted = True
                 return AWAITED
-            raise StoreError("the store does not have it. To go on, run `corral topic trim` up to the next records")
+            raise StoreError(
+                "the store does not have it. To go on, delete all before the next records: `corral topic trim"
+                f" {self.partition.topic} --partition {self.partition.index} --before OFFSET -b HOST:PORT`"
+            )
         self._is_doubted = False
         name = self.folder + segment.name
         changed, downloads = self.partition.remote_log_changed, self.context.downloads

@@ -132,7 +132,10 @@ async def find_contradictions(
                         " clusters"
                     )
     except TimeoutError:
-        log.warning("not all of the last copied records could be compared in time; `corral move verify` compares them")
+        log.warning(
+            "not all of the last copied records could be compared in time;"
+            " `corral move verify --from OLD --to NEW --name NAME` compares them"
+        )
     return reasons
 
 
@@ -147,7 +150,11 @@ async def _has_other_last(source: CopyClient, target: CopyClient, partition: Top
         if error.code not in STORE_ERRORS:
             raise
         # New records are on the broker's disk, and can be copied while its remote store fails.
-        log.warning("the last copied record is not compared: %s; `corral move verify` compares it", error)
+        log.warning(
+            "the last copied record is not compared: %s;"
+            " `corral move verify --from OLD --to NEW --name NAME` compares it",
+            error,
+        )
         return False
     return len(last) > 1
 

@@ -33,7 +33,7 @@ def log_was_reset(file: str) -> DivergedError:
     """The error for a source whose log is not the one that had this file."""
     return DivergedError(
         f"the source has another log than the one whose {file} was read, as after RESET MASTER: `task rewind` to the"
-        " beginning of the new log (FILE:4), and run 'corral replicator verify --repair TASKS' or take new snapshots"
+        " beginning of the new log (FILE:4), and run `corral replicator verify --repair TASKS` or take new snapshots"
     )
 
 

@@ -312,7 +312,7 @@ _AFTER_CONFLICT: Final = (
 _AFTER_GAP: Final = (
     "The changes until then stay missing in this server's log. To go on with it afterwards, `task rewind` to the end of"
     " its log (FILE:OFFSET); for a target database, then run"
-    " 'corral replicator verify --repair TASKS' or take new snapshots."
+    " `corral replicator verify --repair TASKS` or take new snapshots."
     " Try `task start` first if you only exclude databases, or reset a MariaDB replica that was not running"
 )
 _FULL: Final = (1021, 1114)
@@ -341,6 +341,6 @@ def _explained(reason: str) -> Exception:
         return ReplicationError(
             f"the source lacks transactions that were copied already ({reason}). To go on with the rows that it has,"
             " `task rewind` to its gtid_binlog_pos, and run"
-            " 'corral replicator verify --repair TASKS' or take new snapshots"
+            " `corral replicator verify --repair TASKS` or take new snapshots"
         )
     return ReplicationError(f"the source cannot continue its log: {reason}")

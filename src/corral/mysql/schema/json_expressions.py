@@ -102,7 +102,7 @@ class JsonWriter:
         raise ReplicationError(
             f"{self.column} has a value inside JSON that no statement can write with its type at the target"
             f" ({text[:40]}): hide the column, or replace the value at the source, as by"
-            " CAST(CAST(column AS CHAR) AS JSON), `skip` the transaction, and run `verify --repair`"
+            " CAST(CAST(column AS CHAR) AS JSON), `task skip` the transaction, and run `verify --repair`"
         )
 
     def _binary(self, type_: int, data: bytes) -> str | None:

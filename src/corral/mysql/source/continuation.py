@@ -135,7 +135,7 @@ def may_continue(checkpoint: Resumption, facts: ServerFacts) -> Continuation:
         raise ReplicationError(
             "the source's log does not show whether it continues the one that was read, or has used its GTIDs again"
             f" after RESET MASTER: continue with `task rewind` to {start.gtids}, and if there was a reset, run"
-            " 'corral replicator verify --repair TASKS' or take new snapshots"
+            " `corral replicator verify --repair TASKS` or take new snapshots"
         )
     warnings = []
     if evidence.is_unchecked:
@@ -187,7 +187,7 @@ def diverged(problem: str, end: Position) -> DivergedError:
     return DivergedError(
         f"{problem}. To go on with the rows that this source has, `task rewind` to"
         f" {end.gtids or f'{end.file}:{end.offset}'} (the end of its log); for a target database, then run"
-        " 'corral replicator verify --repair TASKS' or take new snapshots"
+        " `corral replicator verify --repair TASKS` or take new snapshots"
     )
 
 

@@ -85,7 +85,7 @@ class LoggedStatements:
             raise ReplicationError(
                 f"the source has logged a change of rows as a statement, which {self._reach(statement)}: set"
                 " binlog_format=ROW there, skip the transaction, and run"
-                f" 'corral replicator verify --repair TASKS': {shown}"
+                f" `corral replicator verify --repair TASKS`: {shown}"
             )
         if statement.action is Action.UNKNOWN:
             raise ReplicationError(

@@ -102,7 +102,7 @@ class Rollbacks:
         if name not in self._savepoints:
             raise ReplicationError(
                 f"the log rolls back to the savepoint {name}, which it does not contain: skip the transaction,"
-                " and run 'corral replicator verify --repair TASKS'"
+                " and run `corral replicator verify --repair TASKS`"
             )
         del self._held[self._savepoints[name] :]
 

@@ -95,6 +95,6 @@ class PreparedTransactions:
         if not is_known:
             raise ReplicationError(
                 f"the XA transaction {name} was prepared before the task has begun, so its rows are not known:"
-                " continue after it, and run 'corral replicator verify --repair TASKS'"
+                " continue after it, and run `corral replicator verify --repair TASKS`"
             )
         self._store.forget(name)

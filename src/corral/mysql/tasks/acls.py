@@ -46,7 +46,12 @@ class InheritedAcl:
     async def follow(self, zk: Client) -> None:
         """Keep the ACL up to date until this is cancelled. Raises NoAuthError if it shuts this client out."""
         if self._has_credentials and any(each.scheme == "world" and "w" in each.permissions for each in self._acl):
-            log.warning("every client can change the tasks in %s: run 'corral replicator task set-acl'", ROOT)
+            log.warning(
+                "every client can change the tasks in %s: run"
+                " `corral replicator task set-acl SCHEME:ID:PERMISSIONS --zookeeper HOST:PORT"
+                " --client-configuration FILE`",
+                ROOT,
+            )
         while True:
             await asyncio.sleep(_REFRESH_S)
             with suppress(ConnectionLoss, SessionExpired, ThrottledError):

@@ -160,7 +160,9 @@ class Archive:
         if COMPLETE not in names:
             is_begun = PLAN in names
             raise BackupError(
-                "the backup is not complete: run `corral backup` again" if is_begun else "there is no backup"
+                "the backup is not complete: run `corral backup SAME_ARGUMENTS` again"
+                if is_begun
+                else "there is no backup"
             )
         try:
             self._sums = dict(json.loads(self._store.get(COMPLETE)))
@@ -202,7 +204,7 @@ class RecordingArchive(Archive):
         """Write an object that only one attempt can write."""
         if not self.create(name, data):
             raise BackupError(
-                f"another `corral backup` writes to {self.location}: let it finish, or run this command again if it"
+                f"another backup command writes to {self.location}: let it finish, or run this command again if it"
                 " has failed"
             )
         self._seen[name] = describe_object(data)
@@ -216,7 +218,7 @@ class RecordingArchive(Archive):
                 # Otherwise the next attempt would take the backup for finished.
                 self._store.delete([COMPLETE])
                 raise BackupError(f"{COMPLETE} in {self.location} differs from what was written") from None
-            raise BackupError(f"another `corral backup` has finished the backup in {self.location}")
+            raise BackupError(f"another backup command has finished the backup in {self.location}")
         # They only take up space, and a store with object lock keeps them.
         with suppress(StoreError):
             self._store.delete([name for name in self.names() if name.startswith(_RECORDS) and name not in self._seen])

@@ -192,7 +192,8 @@ def _follow_sasl(settings: BrokerSettings, given: dict[str, str], listeners: lis
     if scram and stored and (settings.get("zookeeper.connect") or not settings.get("process.roles")):
         raise OpsError(
             "the SCRAM users of KAFKA_CLIENT_USERS and KAFKA_INTER_BROKER_USER are created only with"
-            " KAFKA_CFG_PROCESS_ROLES; set KAFKA_CFG_SASL_ENABLED_MECHANISMS=PLAIN, or create them with `corral user`"
+            " KAFKA_CFG_PROCESS_ROLES; set KAFKA_CFG_SASL_ENABLED_MECHANISMS=PLAIN, or create them with"
+            " `corral user create NAME -b HOST:PORT`"
         )
     return [f'{name}=[name="{user}",password="{password}"]' for name in scram for user, password in stored.items()]
 

@@ -245,7 +245,8 @@ def _plan_alone(settings: BrokerSettings, directories: list[Path]) -> BrokerPlan
             raise OpsError("the voters of a quorum need KAFKA_PROCESS_ROLES")
         raise OpsError(
             f"{data} has the data of a single broker with its own coordination service, and cannot join a quorum. Use"
-            " an empty volume. To open the data, unset KAFKA_PROCESS_ROLES and the voters; `corral move` can copy it"
+            " an empty volume. To open the data, unset KAFKA_PROCESS_ROLES and the voters;"
+            " `corral move run --from OLD --to NEW` can copy it"
         )
     if settings.file is not None:
         raise OpsError(f"{settings.file} needs zookeeper.connect, or process.roles and a volume of a node")

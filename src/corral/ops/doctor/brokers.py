@@ -298,11 +298,13 @@ def check_cluster(
     single = sorted({each.topic for each in state.partitions if len(each.replicas) == 1})
     if brokers > 1 and single:
         names = ", ".join(single[:5]) + (f" and {len(single) - 5} more" if len(single) > 5 else "")
+        copies = min(brokers, 3)
         make = warning if any(name.startswith("__") for name in single) else advice
         yield make(
             f"there is only one copy of each record of {names}",
             "if its broker is down, nobody can use the partition; if its disk fails, the records are lost",
-            "add replicas with `corral topic reassign`, and set default.replication.factor=3",
+            f"add replicas with `corral topic reassign {' '.join(single[:5])} --replication-factor {copies}`,"
+            f" and set default.replication.factor={copies}",
         )
     if brokers == 1:
         yield advice("there is one broker", "if it fails, clients wait for it", "use three brokers for production")

@@ -128,12 +128,18 @@ def _hosts(config: ServerConfig) -> list[str]:
     return [] if own is None else [address.host for address in own.addresses]
 
 
+def _purge_command(config: ServerConfig) -> str:
+    logs, data = (shlex.quote(str(path)) for path in (config.data_log_dir, config.data_dir))
+    return f"corral purge -n 5 {logs} {data}"
+
+
 def _check_settings(config: ServerConfig) -> Iterator[Finding]:
     if config.storage.purge_interval_ms <= 0:
         yield advice(
             "autopurge.purgeInterval is not set",
             "old snapshots and logs are never deleted, and fill the disk in the end",
-            "set autopurge.purgeInterval=24 and autopurge.snapRetainCount=5, or run `corral purge` regularly",
+            f"set autopurge.purgeInterval=24 and autopurge.snapRetainCount=5, or run"
+            f" `{_purge_command(config)}` regularly",
         )
     if not config.storage.force_sync:
         yield warning(
@@ -203,11 +209,10 @@ def _check_files(config: ServerConfig) -> Iterator[Finding]:
     except OSError:
         return
     if len(snapshots) > _SNAPSHOTS_MANY:
-        logs, data = (shlex.quote(str(path)) for path in (config.data_log_dir, config.data_dir))
         yield warning(
             f"there are {len(snapshots)} snapshots in {config.data_dir}",
             "they fill the disk",
-            f"run `corral purge -n 5 {logs} {data}`, and set autopurge.purgeInterval",
+            f"run `{_purge_command(config)}`, and set autopurge.purgeInterval",
         )
     yield from machine.check_memory(_largest_snapshot(config))
 

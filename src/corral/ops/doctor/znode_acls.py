@@ -18,7 +18,9 @@ async def check_znode_acls(config: BrokerConfig) -> list[Finding]:
     """Compare the ACL of each znode of the brokers with what the settings promise."""
     security = config.zookeeper_client
     consequence = "every client of ZooKeeper can bypass the ACLs of Kafka, for example to delete topics"
-    remedy = "run `corral secure-znodes` with this file; see docs/operations/securing.md"
+    remedy = (
+        "run `corral secure-znodes PROPERTIES --client-configuration SUPER_USER_FILE`; see docs/operations/securing.md"
+    )
     findings = []
     if not security.sets_acl:
         remedy = f"set zookeeper.set.acl=true, restart the brokers, and {remedy}"

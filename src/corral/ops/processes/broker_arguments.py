@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -136,7 +137,9 @@ class BrokerArguments(NamedTuple):
         except ConfigError as error:
             path = self.properties
             if path is not None and is_server_file(path):
-                raise OpsError(f"{path} is the configuration of a coordination server: corral server {path}") from error
+                raise OpsError(
+                    f"{path} is the configuration of a coordination server: corral server {shlex.quote(str(path))}"
+                ) from error
             raise OpsError(str(error)) from error
         visible = (
             f"--override {key}: other users of this machine see the value in the list of processes; use --override-env"

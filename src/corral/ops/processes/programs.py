@@ -32,7 +32,10 @@ def program_of(
 
         return broker_program(broker, environment)
     if args.zookeeper_port is not None:
-        raise UsageError("--zookeeper-port is for a broker without a file: corral start broker")
+        raise UsageError(
+            f"--zookeeper-port is for a broker without a file:"
+            f" corral start broker --zookeeper-port {args.zookeeper_port}"
+        )
     config = read_configuration(args, environment, is_to_run=is_to_run).config
     pid_file = pid_file_in(config.data_dir, environment)
     log_directory = Path(environment.get("ZOO_LOG_DIR") or config.data_dir)

@@ -5,6 +5,7 @@ The commands find a file as zkServer.sh does: a name without a directory is in t
 """
 
 import os
+import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -91,7 +92,9 @@ def read_configuration(
         return read(path, arguments=entries, environment=environment, is_to_run=is_to_run)
     except ConfigError as error:
         if path is not None and is_broker_file(path):
-            raise OpsError(f"{path} is the configuration of a broker: corral broker {path}") from error
+            raise OpsError(
+                f"{path} is the configuration of a broker: corral broker {shlex.quote(str(path))}"
+            ) from error
         raise OpsError(str(error)) from error
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
@@ -81,7 +82,7 @@ class Reading:
     def start(self, offsets: Mapping[TopicPartition, int] | None, position: str | None) -> None:
         """Begin at the offsets of a position, or at the beginning; a group only where it has committed nothing."""
         starts = dict.fromkeys(self._partitions, EARLIEST) if offsets is None else offsets
-        if self._group is None:
+        if (group := self._group) is None:
             self._reader.assign(starts)
             return
 
@@ -90,8 +91,9 @@ class Reading:
             new = {partition: starts.get(partition, EARLIEST) for partition in partitions if partition not in committed}
             if committed and position is not None:
                 self._session.notify(
-                    f"Warning: {self._group} goes on at its committed offsets, not at {position}; to move it:"
-                    f" corral group seek {self._group} --topic {self._topic} --to {position}"
+                    f"Warning: {self._group} goes on at its committed offsets, not at {position}; to move it,"
+                    f" end this command and run:"
+                    f" corral group seek {shlex.quote(group)} --topic {self._topic} --to {shlex.quote(position)}"
                 )
             # The next member must begin there, too, even if this one reads nothing.
             self._reader.commit({partition: offset for partition, offset in new.items() if offset >= 0})

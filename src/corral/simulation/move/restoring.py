@@ -68,7 +68,7 @@ class BackupAndRestore(Story):
         except (BackupError, StoreError) as error:
             if (self._folder / COMPLETE).exists():
                 return None
-            if "another `corral backup`" in str(error):
+            if "another backup command" in str(error):
                 raise RepeatError(error) from None
             raise
 

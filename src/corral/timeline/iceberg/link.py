@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -31,7 +32,11 @@ class Link(NamedTuple):
 
     def options(self) -> str:
         """As a command takes it."""
-        named = [f"--{name} {value}" for name, value in self._asdict().items() if value != self._field_defaults[name]]
+        named = [
+            f"--{name} {shlex.quote(value)}"
+            for name, value in self._asdict().items()
+            if value != self._field_defaults[name]
+        ]
         return " ".join(["--iceberg", *named])
 
 

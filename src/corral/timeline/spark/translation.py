@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -91,7 +92,7 @@ def _types(manifest: Manifest) -> dict[str, str]:
 
 def _scan(alias: str, manifest: Manifest) -> TableScan:
     if manifest.table is None:
-        advice = "make it an Iceberg table with `corral timeline convert`"
+        advice = f"make it an Iceberg table with `corral timeline convert {shlex.quote(manifest.name)}`"
         raise RefusedError(f"the datasource {manifest.name}, which is a folder,", advice)
     fields = {f"f{position}": manifest.table.field_names[name] for position, name in enumerate(_types(manifest))}
     return TableScan(alias, manifest.table.metadata_location, fields)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 import logging
+import shlex
 from collections import defaultdict
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -177,16 +178,17 @@ class Reader:
     def _committed(self, partitions: set[TopicPartition]) -> dict[TopicPartition, int]:
         committed = self._reader.committed(partitions)
         if missing := partitions - committed.keys():
+            group = shlex.quote(TIMELINE_PREFIX + self._given.name)
             raise TimelineError(
                 f"the task's consumer group has no offset for {min(missing)} at {self._address}: "
-                "run corral move cutover first"
+                f"run `corral move cutover {group} --from OLD --to {self._address}` first"
             )
         return committed
 
     def _another_log(self, topic: str, conflict: str) -> TimelineError:
         return TimelineError(
-            f"the offsets of {self._given.name} belong to another log than {topic}: {conflict}. After corral move "
-            "cutover, run once with --rebind committed. If the topic was created again, delete the datasource, "
+            f"the offsets of {self._given.name} belong to another log than {topic}: {conflict}. After the cutover "
+            "of a move, run once with --rebind committed. If the topic was created again, delete the datasource, "
             "or add the new records to it with --rebind earliest"
         )
 

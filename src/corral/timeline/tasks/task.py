@@ -7,6 +7,7 @@ begins at these offsets, so each record counts exactly once.
 from __future__ import annotations
 
 import logging
+import shlex
 import shutil
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -270,7 +271,7 @@ class Task:
             for topic in sorted(topic for topic in stored.offsets if not self.specification.has_topic(topic)):
                 raise TimelineError(
                     f"{stored.name} has the rows of {topic}, which the specification no longer names, so they would "
-                    f"stay beside those of a new topic: run `corral timeline delete {stored.name}` first"
+                    f"stay beside those of a new topic: run `corral timeline delete {shlex.quote(stored.name)}` first"
                 )
         former = stored_retention(stored.specification) if self.specification.reads_changes else None
         if former is not None and stored.state_files:
@@ -376,7 +377,10 @@ class Task:
         rolled = run.roller.add(messages, now_ms, loaded)
         if rolled.problems and self._follows and not (self.counts.unparseable or self.counts.processedWithError):
             reason = rolled.problems[0].reason
-            log.warning("%s: a record cannot be used: %s; `corral timeline errors` lists all", self.name, reason)
+            log.warning(
+                "%s: a record cannot be used: %s; `corral timeline errors %s --data-dir %s` lists all",
+                *(self.name, reason, shlex.quote(self.name), shlex.quote(str(self._home))),
+            )
         failures = [self._failure(messages[problem.message], problem, now_ms) for problem in rolled.problems]
         example = next(
             (
@@ -430,7 +434,10 @@ class Task:
         drift = [*roller.report.drift, *reader.gaps]
         counts = Counter(data_set.manifest.counters) + Counter(progress.counts._asdict())
         if given.reads_changes and (counts["unparseable"] or counts["processedWithError"]):
-            drift.append("not all change records could be used: `corral timeline errors` has the reasons")
+            drift.append(
+                f"not all change records could be used:"
+                f" `corral timeline errors {shlex.quote(self.name)}` has the reasons"
+            )
         update = partial(progress.apply, report=roller.report._replace(drift=tuple(drift)))
         replaced = [segment.file for segment in data_set.manifest.segments if roller.replaces(segment)]
         data_set.commit(written, replaced, update=update, sketch_format=current_format(), **fields)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import TYPE_CHECKING
 
 from corral.kafka.admin.cluster import describe_topics
@@ -29,7 +30,7 @@ def describe_refill(name: str) -> str:
     """How to get right sums again. A new snapshot in the same topic would not remove the rows that are gone."""
     return (
         "Let a new replicator task or connector copy the table under another prefix, run "
-        f"`corral timeline delete {name}`, and name the new topic in the specification"
+        f"`corral timeline delete {shlex.quote(name)}`, and name the new topic in the specification"
     )
 
 

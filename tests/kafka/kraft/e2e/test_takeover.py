@@ -29,6 +29,7 @@ from corral.system.host import Machine
 from corral.system.net.preamble import Channel, RefusedError
 from corral.testing import Server
 from tests.support.certificates import client_context, write_pem, write_trust
+from tests.support.cli.recommendations import follow
 from tests.support.interop.peers import free_port
 from tests.support.kafka.kraft_logs import (
     CLUSTER_ID,
@@ -79,9 +80,10 @@ class Node:
 
     def refuses_to_start(self, reason):
         before = file_contents(self.logs)
-        with pytest.raises(StorageError, match=reason):
+        with pytest.raises(StorageError, match=reason) as refusal:
             run(self.running().__aenter__())
         assert file_contents(self.logs) == before
+        return refusal.value
 
 
 def takeover(*arguments, status=0):
@@ -93,7 +95,7 @@ def takeover(*arguments, status=0):
 
 def test_a_node_starts_only_after_a_complete_and_current_takeover(tmp_path):
     node = Node(tmp_path, records=topic("t", isr=[], leader=-1, leader_epoch=4, eligible_leader_replicas=[1]))
-    node.refuses_to_start("run `corral takeover server.properties` on each node")
+    node.refuses_to_start("run `corral takeover PROPERTIES` on each node")
     (node.logs / "meta.properties").unlink()
     node.refuses_to_start("corral takeover")
     write_identity(node.logs, 1)
@@ -104,13 +106,11 @@ def test_a_node_starts_only_after_a_complete_and_current_takeover(tmp_path):
     takeover(node)
     assert (node.logs / ZNODES_FILE).stat().st_mode & 0o077 == 0
     (node.logs / TAKEOVER_FILE).unlink()  # as if it was interrupted
-    node.refuses_to_start("corral takeover")
-    takeover(node)
+    follow(node.refuses_to_start("corral takeover"), "takeover", node.file)
     assert file_contents(node.logs).items() > apache_files.items()
 
     write_segment(node.logs, topic("later"), offset=3)
-    node.refuses_to_start("Apache Kafka has run here since")
-    takeover(node)
+    follow(node.refuses_to_start("Apache Kafka has run here since"), "takeover", node.file)
 
     async def serve(create=None):
         async with node.running() as services, await KafkaConnection.open(services) as client:

@@ -24,6 +24,7 @@ from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
 from corral.ops.processes.broker_arguments import BrokerArguments
 from corral.ops.processes.broker_services import make_services
 from corral.system.errors import StorageError
+from tests.support.cli.recommendations import follow
 from tests.support.kafka.broker_cluster import BrokerCluster, broker_cluster
 from tests.support.kafka.running_broker import (
     KafkaConnection,
@@ -121,7 +122,7 @@ async def test_the_coordination_service_loses_its_data(tmp_path: Path, caplog: p
     assert f"{stray} is a log that was set aside" in caplog.text
     assert files(logs / "kept-0") == files(stray) == before
 
-    output = await run_recover("--data-dir", tmp_path, status=3)
+    output = await asyncio.to_thread(follow, caplog.text, "recover BROKER", ["--data-dir", tmp_path], status=3)
     assert "kept: recovered partitions 0" in output
     assert "another topic has the name" in output
     await run_recover("--data-dir", tmp_path, "--topic", "taken", "--as", "earlier")

@@ -349,7 +349,8 @@ class LogManager:
                 elif known_id != topic_id and is_in_sync and not is_new:
                     raise StorageError(
                         "the log belongs to an earlier topic with this name, and stays as it is. Delete the present "
-                        "topic, or move this directory away; `corral recover` makes a topic of the log again",
+                        "topic, or move this directory away;"
+                        " `corral recover BROKER_ARGUMENTS` makes a topic of the log again",
                         opened.directory,
                     )
                 elif known_id != topic_id:

@@ -26,7 +26,8 @@ log = logging.getLogger(__name__)
 NEEDS_RECOVERY: Final = "needs-recovery"
 """An empty file in the directory of such a log. Elections raise the cluster's epoch, which would hide the problem."""
 _ADVICE: Final = (
-    "Was the coordination service restored from a backup? Stop all brokers, run `corral recover` for each one, and "
+    "Was the coordination service restored from a backup? Stop all brokers, run"
+    " `corral recover BROKER_ARGUMENTS` for each one, and "
     "start them again"
 )
 _EPOCH_POSITION: Final = 12

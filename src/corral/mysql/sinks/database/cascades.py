@@ -95,12 +95,12 @@ class Cascades:
                 raise ReplicationError(
                     f"a change of {name} can change {child} through a foreign key, which the log does not show, and"
                     f" {gap} is not copied: include {gap}, or skip the transaction and run"
-                    " 'corral replicator verify --repair TASKS'"
+                    " `corral replicator verify --repair TASKS`"
                 )
             if self._is_two_way and not self._tables.has(child):
                 raise ReplicationError(
                     f"a change of {name} can change {child} through a foreign key, and the target lacks parent rows:"
-                    " skip the transaction, and run 'corral replicator verify --repair TASKS' after the snapshot"
+                    " skip the transaction, and run `corral replicator verify --repair TASKS` after the snapshot"
                 )
             self._tables.restart(child, f"a foreign key may have changed it while the target lacks rows of {gap}")
         if lacking := self._without_key(effects):
@@ -124,7 +124,7 @@ class Cascades:
             if self._is_two_way:
                 raise ReplicationError(
                     f"the target lacks a foreign key that can change {child}, which the log does not show: add it,"
-                    " and run 'corral replicator verify --repair TASKS'"
+                    " and run `corral replicator verify --repair TASKS`"
                 )
             self._tables.restart(child, "the target lacks a foreign key that may have changed it")
 

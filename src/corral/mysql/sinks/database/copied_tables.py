@@ -169,7 +169,8 @@ class CopiedTables:
                 if self._target.query(f"SELECT 1 FROM ({first_rows}) t WHERE {has_value} LIMIT 1"):
                     log.warning(
                         "%s.%s is hidden, but the target has values in it: unless they are its own, take a new snapshot"
-                        " of the table (corral replicator task snapshot)",
+                        " of the table with"
+                        " `corral replicator task snapshot TASK DATABASE.TABLE --zookeeper HOST:PORT`",
                         name,
                         source_name,
                     )
@@ -222,8 +223,8 @@ class CopiedTables:
         for other in self._source.sharing(self._selection, name):
             raise ReplicationError(
                 f"{name} needs a new snapshot, because {reason}. That would remove the rows of {other} from {target}:"
-                " make the change there, `skip` the transaction if there is one, and run"
-                " 'corral replicator verify --repair TASKS'"
+                " make the change there, `task skip` the transaction if there is one, and run"
+                " `corral replicator verify --repair TASKS`"
             )
 
     # What is in the binlog

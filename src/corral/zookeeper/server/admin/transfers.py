@@ -39,8 +39,8 @@ _READ_ALL: Final = (Permission.READ, Permission.ADMIN)
 """A snapshot has the password hashes in ACLs, which getAcl shows only with ADMIN."""
 _SCHEMES: Final = ("digest", "sasl", "x509", "ip")
 _MEMBER: Final = (
-    "this server is a member of an ensemble, and the others would keep their data. Stop all members, run corral"
-    " initialize --force --snapshot FILE for each with the same file, and start them"
+    "this server is a member of an ensemble, and the others would keep their data. Stop all members, run"
+    " `corral initialize --force --snapshot FILE --myid NUMBER CONFIG` for each with the same file, and start them"
 )
 
 

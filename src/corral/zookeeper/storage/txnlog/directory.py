@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -20,8 +21,6 @@ logger = logging.getLogger(__name__)
 
 _COUNTER_BITS = 32
 _COUNTER_MASK = (1 << _COUNTER_BITS) - 1
-
-ADVICE = "`corral log verify` shows what is readable, `corral log repair` writes a repaired copy"
 
 
 class LogReplay:
@@ -139,7 +138,7 @@ class LogReplay:
         ending = reader.ending
         assert ending is not None
         if ending.kind is EndKind.CORRUPT:
-            raise CorruptLogError(f"{ending.reason}; {ADVICE}", reader.path, ending.offset)
+            raise CorruptLogError(f"{ending.reason}; {_advice(reader.path)}", reader.path, ending.offset)
         self._notice(reader.path, ending, f"{ending.bytes_lost} bytes of a write that never finished are dropped")
 
     def _check_step(self, last_zxid: int, zxid: int, reader: LogReader) -> None:
@@ -219,7 +218,9 @@ def plan_truncation(directory: Path, zxid: int) -> Truncation:
     ending = reader.ending
     assert ending is not None
     if last_zxid != zxid and ending.kind is EndKind.CORRUPT:
-        raise CorruptLogError(f"{ending.reason}, before zxid {zxid:#x}; {ADVICE}", reader.path, ending.offset)
+        raise CorruptLogError(
+            f"{ending.reason}, before zxid {zxid:#x}; {_advice(reader.path)}", reader.path, ending.offset
+        )
     return Truncation(later, reader.path, ending.offset, last_zxid)
 
 
@@ -275,3 +276,12 @@ def remove_log(path: Path, filesystem: FileSystem) -> None:
         filesystem.sync_directory(path.parent)
     except OSError as error:
         raise DiskError("remove the log", error, path) from error
+
+
+def _advice(path: Path) -> str:
+    """The copy's name does not begin with "log.", or a server could take it for a log."""
+    file, copy = shlex.quote(str(path)), shlex.quote(f"repaired-{path.name}")
+    return (
+        f"`corral log verify {file}` shows what is readable,"
+        f" `corral log repair {file} -o {copy}` writes a repaired copy"
+    )

@@ -8,14 +8,16 @@ import pytest
 from click.testing import CliRunner
 
 from corral.cli.main import corral
+from tests.support.cli.recommendations import follow, message_of
 from tests.support.ports import free_base_port
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
 
 def run(line, status=0, text=None):
     result = CliRunner().invoke(corral, shlex.split(line), input=text, catch_exceptions=False)
-    assert result.exit_code == status, f"{line}\n{result.output}"
+    assert status in (None, result.exit_code), f"{line}\n{result.output}"
     return result
 
 
@@ -37,14 +39,15 @@ def test_a_broker_is_added_filled_and_removed(kind, tmp_path, monkeypatch):
         kind += f" --at {tmp_path}/hosts"
         on, admin = "--on 127.0.0.1", "shop-admin.properties"
     client = f"--command-config {admin}" if kind else "-b shop"
-    run(f"cluster init shop --brokers 1 --servers 1 --base-port {free_base_port()} {kind}")
+    written = run(f"cluster init shop --brokers 1 --servers 1 --base-port {free_base_port()} {kind}")
     try:
-        run("cluster start shop")
+        follow(written.output, "cluster start")
         run(f"topic create t --partitions 4 {client}")
         records = [str(number) for number in range(100)]
         run(f"topic produce t {client}", text="\n".join(records))
         assert "--rack needs broker.rack" in run(f"cluster add-broker shop --rack a {on}", 1).output
-        assert "Broker 2 has joined" in run(f"cluster add-broker shop {on}").output
+        added = run(f"cluster add-broker shop {on}").output
+        assert "Broker 2 has joined" in added
         plan = run("cluster balance shop --dry-run --json").stdout
         assert [json.loads(line)["new"] for line in plan.splitlines()] == [[2], [2]]
         assert "0 -> 2" in run("cluster balance shop --throttle 1000000 --moves-per-broker 1").stdout
@@ -52,10 +55,15 @@ def test_a_broker_is_added_filled_and_removed(kind, tmp_path, monkeypatch):
         if kind:
             assert "node 1 is a voter" in run("cluster remove-broker shop --id 1", 1).output
         assert "drained, but still runs" in run(f"cluster remove-broker --id 2 --wait 0 {client}", 1).output
-        assert "Broker 2 is cordoned" in run("cluster balance shop").output
-        run("cluster drain shop --id 2 --cancel")
-        assert "To copy: 2 replicas" in run("cluster balance shop --no-throttle").output
-        assert "Its files stay" in run("cluster remove-broker shop --id 2").output
+        follow(run("cluster balance shop").output, "cluster drain")
+        assert "without a throttle" in run("cluster balance shop --no-throttle --dry-run").output
+        assert "To copy: 2 replicas" in follow(added, "cluster balance")
+        # The advice has to find the login that the cluster's directory has.
+        run(f"topic create wide --replication-factor 2 {client}")
+        wait_until(lambda: "lower the copies" in run("cluster drain shop --id 2 --dry-run", None).output)
+        follow(run("cluster drain shop --id 2", 1).output, "topic reassign")
+        wait_until(lambda: run("cluster drain shop --id 2 --dry-run", None).exit_code == 0)
+        assert "Its files stay" in follow(message_of("ops/cluster/brokers.py", "cluster remove", "shop", 2), "cluster")
         run("cluster remove-broker shop --id 2")
         assert "1 broker runs" in run("cluster status shop").output
         assert sorted(run(f"topic consume t {client}").stdout.split()) == sorted(records)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import shlex
 from pathlib import Path
 
 import pytest
@@ -18,6 +17,7 @@ from corral.node.dialing import Dialer
 from corral.node.formatting import format_node
 from corral.system.host import Machine
 from corral.system.net.address import parse_address
+from tests.support.cli.recommendations import follow
 from tests.support.kafka.running_broker import KafkaConnection
 from tests.support.nodes import Nodes
 from tests.support.waiting import LIMIT_S, until
@@ -47,8 +47,15 @@ async def rounds_of_discovery(nodes: Nodes, node_id: int) -> None:
     await until(lambda: len(rounds) >= 3 or nodes.running[node_id].peer is not None)
 
 
-@pytest.mark.parametrize("accepts_loss", [False, True])
-def test_a_lost_disk_does_not_elect_a_voter_that_lags(tmp_path: Path, accepts_loss: bool) -> None:
+def test_a_lost_disk_does_not_elect_a_voter_that_lags(tmp_path: Path) -> None:
+    lose_a_disk(tmp_path, accepts_loss=False)
+
+
+def test_a_voter_that_lags_is_elected_once_the_loss_is_accepted(tmp_path: Path) -> None:
+    lose_a_disk(tmp_path, accepts_loss=True)
+
+
+def lose_a_disk(tmp_path: Path, *, accepts_loss: bool) -> None:
     async def scenario() -> None:
         async with Nodes(tmp_path, (0, 256, 3000)) as nodes:
             for node_id in nodes.controllers:
@@ -62,9 +69,7 @@ def test_a_lost_disk_does_not_elect_a_voter_that_lags(tmp_path: Path, accepts_lo
             await nodes.start(3000, 0, waits=False)
             await until(lambda: (peer := nodes.running[0].peer) and "for server 256, because" in peer.waiting)
             if accepts_loss:
-                command = shlex.split(nodes.running[0].peer.waiting.split("`")[1])
-                assert command[:3] == ["corral", "ensemble", "accept-loss"]
-                assert CliRunner().invoke(corral, command[1:]).exit_code == 0
+                follow(nodes.running[0].peer.waiting, "ensemble accept-loss")
                 await nodes.until_served(0, 3000)
             await nodes.start(256)
             await nodes.until_served(0, 256, 3000)

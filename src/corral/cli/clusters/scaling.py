@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from corral.cli.advice import complete_advice
 from corral.cli.clusters.options import remote_options
 from corral.cli.combinations import Rule, enforce, given_options
 from corral.cli.confirmation import confirm, yes_option
@@ -267,7 +268,7 @@ def add_broker(
     if not is_started or problem is not None:
         cluster.notify(f"Broker {broker} is in {name}. Correct its file, and then: corral cluster start {name}")
         sys.exit(1)
-    click.echo(f"Broker {broker} has joined. Give it replicas: corral cluster balance {name}")
+    click.echo(complete_advice(f"Broker {broker} has joined. Give it replicas: corral cluster balance {name}"))
 
 
 def _named(ids: list[int]) -> str:
@@ -304,7 +305,7 @@ def _print_plan(proposal: Proposal, limits: Limits, *, as_json: bool, is_whole: 
     if copies:
         rate = "without a throttle" if limits.rate is None else f"at {decimal(limits.rate)}/s"
         summary += f" Each broker copies at most {counted(limits.moves, 'partition')} at a time, {rate}."
-    click.echo("\n".join([summary, *proposal.warnings]), err=True)
+    click.echo(complete_advice("\n".join([summary, *proposal.warnings])), err=True)
 
 
 COMMANDS: Final = (add_broker, balance, drain, remove_broker)

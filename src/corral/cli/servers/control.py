@@ -13,6 +13,7 @@ from pathlib import Path
 
 import click
 
+from corral.cli.advice import complete_advice, completing_errors
 from corral.cli.output import TERMINAL
 from corral.cli.servers.server_options import configuration_options
 from corral.ops.errors import OpsError
@@ -35,6 +36,7 @@ def program_options(command: Callable[..., None]) -> Callable[..., None]:
         help="For `broker`: port of the coordination service that runs beside it.",
     )
     @functools.wraps(command)
+    @completing_errors()
     def checked(args: ServerArguments, **others: object) -> None:
         path = args.file(os.environ)
         if path is not None and path.is_dir() and args.arguments != ("broker",):
@@ -69,7 +71,9 @@ def or_running_broker(args: ServerArguments) -> ServerArguments:
     if not is_running(broker):
         return args
     if is_running(args):
-        click.echo("A broker runs, too. For it, add the word broker, as in: corral stop broker", err=True)
+        click.echo(
+            complete_advice("A broker runs, too. For it, add the word broker, as in: corral stop broker"), err=True
+        )
         return args
     return broker
 

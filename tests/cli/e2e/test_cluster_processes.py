@@ -116,7 +116,6 @@ def test_nodes_restart_in_turn_although_a_controller_hangs(tmp_path: Path) -> No
         run("cluster", "stop", target)
 
 
-@pytest.mark.soak  # CI restarts Kafka 4 nodes above.
 def test_life_of_a_cluster(directory: Path) -> None:
     result = run("cluster", "start", directory)
     assert result.exit_code == 0, result.output

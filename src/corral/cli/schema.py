@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import json
 import sys
 from typing import TYPE_CHECKING, Any, Final
 
@@ -12,10 +11,10 @@ import click
 from corral.cli.confirmation import confirm_deletion, yes_option
 from corral.cli.options import dry_run_option, existing_file, json_option
 from corral.cli.output import print_json, print_rows, printable, report_errors
-from corral.cli.vocabulary import TermOption
+from corral.cli.registry_option import registry_option
 from corral.schemas import registry as client
+from corral.schemas.files import read_source
 from corral.schemas.kinds import SchemaError
-from corral.schemas.protobuf_imports import read_imports
 from corral.system.json_text import is_document, lay_out
 
 if TYPE_CHECKING:
@@ -25,25 +24,12 @@ if TYPE_CHECKING:
 _KINDS: Final = {"avro": "Avro", "protobuf": "Protobuf", "json": "JSON"}
 _SUFFIXES: Final = {".avsc": "avro", ".proto": "protobuf", ".json": "json"}
 
-
-def _registry_option(command: Callable[..., None]) -> Callable[..., None]:
-    @click.option(
-        "--schema-registry",
-        "registry",
-        cls=TermOption,
-        aliases=("-r",),
-        metavar="URL",
-        envvar="CORRAL_SCHEMA_REGISTRY",
-        default="http://127.0.0.1:8081",
-        show_default=True,
-        help="The registry, with USER:PASSWORD@ if it needs them; also from $CORRAL_SCHEMA_REGISTRY.",
-    )
-    @functools.wraps(command)
-    def with_registry(registry: str, **others: Any) -> None:
-        with report_errors(SchemaError):
-            command(registry=client.check_registry(registry), **others)
-
-    return with_registry
+_registry_option: Final = registry_option(
+    envvar="CORRAL_SCHEMA_REGISTRY",
+    default="http://127.0.0.1:8081",
+    show_default=True,
+    help="The registry, with USER:PASSWORD@ if it needs them; also from $CORRAL_SCHEMA_REGISTRY.",
+)
 
 
 def _file_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -58,10 +44,8 @@ def _file_options(command: Callable[..., None]) -> Callable[..., None]:
         kind = kind or _SUFFIXES.get(file.suffix.lower())
         if kind is None:
             raise click.UsageError(f"{file} does not end in {', '.join(_SUFFIXES)}: name its --type")
-        with report_errors(OSError, UnicodeError):
-            data = file.read_bytes()
-            text = data.decode(json.detect_encoding(data))
-            imports = read_imports(text, file.resolve().parents) if kind == "protobuf" else {}
+        with report_errors(OSError, SchemaError, UnicodeError):
+            text, imports = read_source(file, file.read_bytes(), is_protobuf=kind == "protobuf")
         command(draft=client.Draft(_KINDS[kind], text, imports, [*map(_reference, references)]), **others)
 
     return with_schema

@@ -36,6 +36,14 @@ class SchemaFile(NamedTuple):
     """The texts of the files that it imports by their names, each after its own imports."""
 
 
+def read_source(path: Path, data: bytes, *, is_protobuf: bool) -> tuple[str, Mapping[str, str]]:
+    """The text of a file with this content, and the texts of its imports. Raises OSError, SchemaError, UnicodeError."""
+    text = data.decode(json.detect_encoding(data))
+    # Imports are often relative to the root of a tree of packages, and the file may be a link into that tree.
+    folders = [*path.absolute().parents, *path.resolve().parents]
+    return text, read_imports(text, folders) if is_protobuf else {}
+
+
 def read_schema_file(path: Path) -> SchemaFile:
     """Avro's JSON or container file, or Protobuf's source or descriptor set. Raises SchemaError."""
     try:
@@ -45,11 +53,9 @@ def read_schema_file(path: Path) -> SchemaFile:
             data = file.read()
         if path.suffix in (".desc", ".pb", ".binpb", ".protoset"):
             return SchemaFile(make_protobuf_of_descriptors(data, ""), None)
-        text = data.decode(json.detect_encoding(data))
+        text, imports = read_source(path, data, is_protobuf=path.suffix == ".proto")
         if path.suffix != ".proto":
             return SchemaFile(make_avro(text), text)
-        # Imports are often relative to the root of a tree of packages.
-        imports = read_imports(text, path.absolute().parents)
         return SchemaFile(make_protobuf({path.name: text, **imports}, "", path.parent), text, imports)
     except (OSError, UnicodeDecodeError, SchemaError) as error:
         raise SchemaError(f"{path}: {getattr(error, 'strerror', error)}") from None

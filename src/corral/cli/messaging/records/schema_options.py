@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 
-from corral.cli.output import report_errors
+from corral.cli.registry_option import registry_option
 from corral.cli.vocabulary import TermOption
 from corral.schemas.collection import Decoded, Schemas
 from corral.schemas.encoding import Encoder
@@ -16,7 +16,7 @@ from corral.schemas.files import SchemaFile, read_schema_file
 from corral.schemas.framing import frame_in_headers, header_name, write_frame
 from corral.schemas.json_values import Cell, to_json
 from corral.schemas.kinds import SchemaError, UnknownSchemaError
-from corral.schemas.registry import check_registry, find_guid, find_latest, register
+from corral.schemas.registry import find_guid, find_latest, register
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -52,14 +52,7 @@ class SchemaOptions(NamedTuple):
 def schema_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """The command gets :class:`SchemaOptions` as ``schemas``."""
 
-    @click.option(
-        "--schema-registry",
-        "registry",
-        cls=TermOption,
-        aliases=("-r",),
-        metavar="URL",
-        help="A registry with the schemas of keys and values.",
-    )
+    @registry_option(help="A registry with the schemas of keys and values.")
     @click.option(
         "--schema",
         cls=TermOption,
@@ -92,9 +85,7 @@ def schema_options(command: Callable[..., Any]) -> Callable[..., Any]:
             raise click.UsageError(
                 "--key-message needs --key-schema" if "key" in unused else "--message needs --schema"
             )
-        with report_errors(SchemaError):
-            known = Schemas(None if registry is None else check_registry(registry), folder)
-            command(schemas=SchemaOptions(known, names, messages), **others)
+        command(schemas=SchemaOptions(Schemas(registry, folder), names, messages), **others)
 
     return with_schemas
 

@@ -60,6 +60,7 @@ class Backup:
     ) -> None:
         """Find what earlier attempts have written, and read the znodes unless they are saved."""
         self._source = source
+        self._machine = source.machine if source else Machine()
         self._topics = topics
         self._archive = archive = RecordingArchive(location)
         self._attempt = 0
@@ -78,7 +79,7 @@ class Backup:
         self.znode_count: int | None = None
         """How many znodes this attempt has read."""
         if service is not None and ZNODES not in present:
-            self._znodes, self.znode_count = save_znodes(service)
+            self._znodes, self.znode_count = save_znodes(service, self._machine.clock)
 
     @property
     def plan(self) -> Plan:
@@ -88,7 +89,7 @@ class Backup:
     async def begin(self, wait_s: float) -> None:
         """Write the plan and the znodes, unless an earlier attempt has. ``wait_s`` is for open transactions."""
         archive, source = self._archive, self._source
-        machine = source.machine if source else Machine()
+        machine = self._machine
         if self.is_continued:
             if source:
                 await check_cluster(source, self.plan.topics, archive.location)

@@ -29,6 +29,8 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Container, Iterable, Mapping, Sequence
     from pathlib import Path
 
+    from corral.system.clock import Clock
+
 T = TypeVar("T")
 
 CONNECT_S: Final = 10.0
@@ -100,12 +102,12 @@ async def _ask_all(ask: Callable[[str], Awaitable[T]], paths: Sequence[str]) -> 
     return results, forbidden
 
 
-def save_znodes(service: Service) -> tuple[bytes, int]:
+def save_znodes(service: Service, clock: Clock) -> tuple[bytes, int]:
     """All znodes at one moment, while clients go on writing. Returns the file and their number. Raises BackupError."""
-    return service.run(_save)
+    return service.run(lambda zookeeper: _save(zookeeper, clock))
 
 
-async def _save(zookeeper: client.Client) -> tuple[bytes, int]:
+async def _save(zookeeper: client.Client, clock: Clock) -> tuple[bytes, int]:
     # Below a chroot, this name belongs to an application.
     reserved = None if zookeeper.settings.chroot else _RESERVED
     acls: dict[tuple[str, int], Sequence[client.Acl]] = {}
@@ -145,7 +147,7 @@ async def _save(zookeeper: client.Client) -> tuple[bytes, int]:
         # A znode that was deleted right after the moment gets its parent's ACL, rather than an open one.
         saved[path] = acls.get((path, znodes[path].stat.czxid)) or saved[parent_of(path)]
     lines = [
-        header_line("/", zxid, datetime.now(UTC))
+        header_line("/", zxid, datetime.fromtimestamp(clock.wall_s(), UTC))
         | {"unreadable": unreadable + closed, "quotas": quotas if reserved else None},
         *(node_line(Node(path, znodes[path].stat, znodes[path].data, acl)) for path, acl in saved.items()),
         ended_line(len(saved)),

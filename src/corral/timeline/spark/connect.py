@@ -9,7 +9,6 @@ from __future__ import annotations
 import logging
 import re
 import sys
-import time
 import uuid
 import warnings
 from concurrent.futures import ThreadPoolExecutor
@@ -41,6 +40,7 @@ with warnings.catch_warnings():
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from corral.system.clock import Clock
     from corral.timeline.spark.translation import SparkStatement, TableScan
 
 log = logging.getLogger(__name__)
@@ -69,7 +69,7 @@ _REFUSED_VALUE: Final = re.compile(r"\[USER_RAISED_EXCEPTION\] (.* is not suppor
 class SparkClient:
     """One session on a server. All methods can be called from any thread."""
 
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, clock: Clock) -> None:
         """It connects with the first query. Raises TimelineError, whose message never has the address."""
         try:
             builder = DefaultChannelBuilder(address)
@@ -81,6 +81,7 @@ class SparkClient:
         if "session_id=" in address:
             raise TimelineError("Corral needs a Spark session of its own: remove session_id from the address")
         self.endpoint: str = builder.endpoint
+        self._clock = clock
         self._headers = [(name.lower(), value) for name, value in builder.metadata()]
         self._secrets = [value for value in (builder.token, *(value for _, value in self._headers)) if value]
         self._user = proto.UserContext(user_id=builder.userId or "corral")
@@ -101,7 +102,7 @@ class SparkClient:
 
     def execute(self, statement: SparkStatement, time_limit_s: float) -> Execution:
         """Start a statement. Raises QueryError."""
-        deadline_s = time.monotonic() + time_limit_s
+        deadline_s = self._clock.monotonic_s() + time_limit_s
         try:
             session = self._configure(time_limit_s)
         except grpc.RpcError as error:
@@ -115,7 +116,9 @@ class SparkClient:
             operation_id=str(uuid.uuid4()),
             plan=proto.Plan(root=proto.Relation(with_relations=proto.WithRelations(root=root, references=scans))),
         )
-        call = self._stub.ExecutePlan(request, metadata=self._headers, timeout=max(0.0, deadline_s - time.monotonic()))
+        call = self._stub.ExecutePlan(
+            request, metadata=self._headers, timeout=max(0.0, deadline_s - self._clock.monotonic_s())
+        )
         return Execution(self, request, call, time_limit_s)
 
     def interrupt(self, request: Any) -> None:
@@ -167,7 +170,7 @@ class SparkClient:
         )
         try:
             for wait_s in _INTERRUPT_WAITS_S:
-                time.sleep(wait_s)
+                self._clock.sleep(wait_s)
                 if self._stub.Interrupt(request, metadata=self._headers, timeout=_SHORT_CALL_S).interrupted_ids:
                     return
         except grpc.RpcError as error:

@@ -6,7 +6,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any
 
-from corral.system.clock import REAL_CLOCK
 from corral.timeline.database import MEMORY_LIMIT, TIME_LIMIT_S, Database, Query, Rows
 from corral.timeline.spark.connect import Execution, SparkClient
 from corral.timeline.spark.translation import SparkStatement, disable_optimizers, translate
@@ -16,6 +15,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     import duckdb
+
+    from corral.system.clock import Clock
 
 
 class _SparkQuery(Query):
@@ -53,10 +54,17 @@ class SparkDatabase(Database):
     _query_class = _SparkQuery
 
     def __init__(
-        self, directory: Path, address: str, *, memory_limit: str = MEMORY_LIMIT, time_limit_s: float = TIME_LIMIT_S
+        self,
+        directory: Path,
+        address: str,
+        clock: Clock,
+        *,
+        memory_limit: str = MEMORY_LIMIT,
+        time_limit_s: float = TIME_LIMIT_S,
     ) -> None:
         """Raises TimelineError if the address is not valid."""
-        self._client = SparkClient(address)
+        self._client = SparkClient(address, clock)
+        self._clock = clock
         super().__init__(directory, memory_limit=memory_limit, time_limit_s=time_limit_s)
 
     def close(self) -> None:
@@ -85,7 +93,7 @@ class SparkDatabase(Database):
         assert isinstance(query, _SparkQuery)
         # All uses of a datasource see one snapshot.
         manifests = {
-            name: self.catalog.repair(self.manifest(name), REAL_CLOCK)
+            name: self.catalog.repair(self.manifest(name), self._clock)
             for name in {rows.name for rows in tables.values()}
         }
         bound = {table: manifests[rows.name] for table, rows in tables.items()}

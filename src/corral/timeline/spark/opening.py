@@ -5,6 +5,7 @@ from __future__ import annotations
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
+from corral.system.clock import REAL_CLOCK, Clock
 from corral.system.extras import install_hint
 from corral.timeline.database import MEMORY_LIMIT, TIME_LIMIT_S, Database
 from corral.timeline.errors import TimelineError
@@ -14,7 +15,12 @@ if TYPE_CHECKING:
 
 
 def open_database(
-    home: Path, spark: str | None, *, memory_limit: str = MEMORY_LIMIT, time_limit_s: float = TIME_LIMIT_S
+    home: Path,
+    spark: str | None,
+    *,
+    memory_limit: str = MEMORY_LIMIT,
+    time_limit_s: float = TIME_LIMIT_S,
+    clock: Clock = REAL_CLOCK,
 ) -> Database:
     """On DuckDB, or on the Spark Connect server with the address ``spark``. Raises TimelineError."""
     if spark is None:
@@ -23,4 +29,4 @@ def open_database(
         raise TimelineError(f"queries on Spark need pyspark-client: install it with {install_hint('spark')}")
     from corral.timeline.spark.database import SparkDatabase
 
-    return SparkDatabase(home, spark, memory_limit=memory_limit, time_limit_s=time_limit_s)
+    return SparkDatabase(home, spark, clock, memory_limit=memory_limit, time_limit_s=time_limit_s)

@@ -13,19 +13,25 @@ from corral.kafka.copying.inventory import change_settings, read_ends, read_topi
 from corral.kafka.copying.reading import find_other, read_state
 from corral.kafka.copying.topic_settings import COPIED_BY
 from corral.move.checkpoints.bindings import read_conflicts
-from corral.move.checkpoints.ranges import OffsetMap
 from corral.move.checkpoints.reports import write_ended, write_promoted
 from corral.move.checkpoints.topic import copied_until_of, read_progress
 from corral.move.copy.same_offsets import extend_to, write_checkpoints
-from corral.move.losses import positions_of
-from corral.move.state import begun_topics, describe_losses, moves_with, starts_in
+from corral.move.promotion_decisions import (
+    Move,
+    Observed,
+    Source,
+    check_moves,
+    decide,
+    final_checkpoints,
+    uncopied_offsets,
+)
+from corral.move.state import begun_topics, moves_with, starts_in
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from corral.kafka.copying.client import CopyClient
     from corral.kafka.copying.inventory import Topic
-    from corral.kafka.copying.move_state import Entries
     from corral.kafka.protocol.partitions import TopicPartition
 
 
@@ -38,87 +44,74 @@ _KNOWN_S: Final = 1.0
 async def promote_topics(
     source: CopyClient, target: CopyClient, move: str, patterns: Sequence[str], *, force: bool
 ) -> list[str]:
-    """Let everybody write to the topics that match. Returns their names.
+    """Let all producers write to the topics that match. Returns their names.
 
     If records are missing, nothing changes, unless it is forced. Raises ClientError, CopyError.
     """
     there = await read_topics(target, patterns)
     copies = {name: topic for name, topic in there.items() if topic.all_settings.get(COPIED_BY)}
+    if not copies:
+        return []
     state = (await target.call(read_state)).entries
-    moves = moves_with(state, move, copies)
-    ends: dict[TopicPartition, int] = {}
-    for name, topics in moves.items():
-        if not force and (conflicts := await read_conflicts(source, target, name, topics)):
-            raise CopyError("; ".join(conflicts.values()))
-        if not force and (losses := describe_losses(state, name, topics)):
-            raise CopyError("; ".join(losses))
-        # From the progress, because a forced promotion cannot ask the source.
-        positions = positions_of(state, name, copied_until_of(await read_progress(target, name)))
-        ends |= {
-            each: max(end, ends.get(each, 0))
-            for each, end in positions.items()
-            if each.topic in topics and each.partition < copies[each.topic].partitions
-        }
-    try:
-        for name in copies:
-            await change_settings(target, name, {COPIED_BY: _HELD_BACK})
-        if copies:
-            await asyncio.sleep(_KNOWN_S)
-        if not force:
-            ends = await _complete_ends(source, target, list(copies), ends)
-        async with target.another() as client:
-            await client.call(partial(_extend, ends))
-        for name, topics in moves.items():
-            begun = begun_topics(state, name) & {*topics}
-            await _complete_checkpoints(target, state, name, [copies[each] for each in sorted(begun)])
-            await target.call(partial(write_promoted, move=name, topics=begun))
-    except (ClientError, CopyError):
-        for name in copies:
-            await change_settings(target, name, {COPIED_BY: CLIENT_ID})
-        raise
-    for name in copies:
-        await change_settings(target, name, {COPIED_BY: None})
+    moves = []
+    for name, topics in moves_with(state, move, copies).items():
+        conflicts = {} if force else await read_conflicts(source, target, name, topics)
+        moves.append(Move(name, topics, copied_until_of(await read_progress(target, name)), conflicts.values()))
     if not force:
-        for name, topics in moves.items():
-            await target.call(partial(write_ended, move=name, topics=topics))
+        check_moves(state, moves)
+    try:
+        await _admit(target, copies, _HELD_BACK)
+        await asyncio.sleep(_KNOWN_S)
+        # A run may have added partitions meanwhile.
+        copies |= await read_topics(target, copies)
+        source_ends = None if force else await _read_source(source, copies)
+        observed = Observed(state, moves, await read_ends(target, copies.values()), source_ends)
+        ends = decide(observed, await _search(source, uncopied_offsets(observed)))
+        await _complete_copies(target, observed, copies, ends)
+    except (ClientError, CopyError, asyncio.CancelledError):
+        await _admit(target, copies, CLIENT_ID)
+        raise
+    await _admit(target, copies, None)
+    if not force:
+        for ended in moves:
+            await target.call(partial(write_ended, move=ended.name, topics=ended.topics))
     return sorted(copies)
 
 
-async def _complete_ends(
-    source: CopyClient, target: CopyClient, names: Sequence[str], checkpoints: Mapping[TopicPartition, int]
-) -> dict[TopicPartition, int]:
-    """The ends of the source. Raises CopyError if it has or had records behind the copies, or an open transaction."""
+async def _admit(target: CopyClient, topics: Iterable[str], client_id: str | None) -> None:
+    """Let only this client write to the topics; None: all clients."""
+    for topic in topics:
+        await change_settings(target, topic, {COPIED_BY: client_id})
+
+
+async def _read_source(source: CopyClient, names: Iterable[str]) -> Source:
     topics = (await read_topics(source, names)).values()
-    written, ends = await read_ends(source, topics, committed=False), await read_ends(source, topics)
-    there = await read_ends(target, (await read_topics(target, names)).values())
-    missing = set()
-    for partition, (first, end) in ends.items():
-        _, copied = there.get(partition, (0, 0))
-        if (
-            end < written[partition][1]
-            or first > max(copied, checkpoints.get(partition, first))
-            or await find_other(source, partition, max(first, copied), end, lambda _: False) is not None
-        ):
-            missing.add(partition.topic)
-    if missing:
-        raise CopyError(
-            f"the target lacks records of {', '.join(sorted(missing))}: stop the producers, and let `run` copy until"
-            " `status` shows no lag"
-        )
-    return {partition: end for partition, (_, end) in ends.items() if partition in there}
+    written = await read_ends(source, topics, committed=False)
+    return Source(await read_ends(source, topics), written)
 
 
-async def _complete_checkpoints(target: CopyClient, state: Entries, move: str, topics: Sequence[Topic]) -> None:
-    """A run may have ended between copies and their checkpoint. Once others write, only that tells what is a copy."""
-    maps, starts = await read_progress(target, move, settled=True), starts_in(state, move)
-    copied = {}
-    for partition, (first, end) in (await read_ends(target, topics)).items():
-        known = maps.get(partition, OffsetMap())
-        # An empty partition may be one that the source lacks, and a checkpoint of it would contradict the source.
-        if max(known.copied_until, 0) < end:
-            spans = known.kept_spans()
-            copied[partition] = range(spans[-1].start if spans else starts.get(partition, first), end)
-    await target.call(partial(write_checkpoints, move=move, copied=copied))
+async def _search(source: CopyClient, offsets: Mapping[TopicPartition, range]) -> list[TopicPartition]:
+    """The partitions that have a committed record among these offsets."""
+    return [
+        partition
+        for partition, span in offsets.items()
+        if await find_other(source, partition, span.start, span.stop, lambda _: False) is not None
+    ]
+
+
+async def _complete_copies(
+    target: CopyClient, observed: Observed, copies: Mapping[str, Topic], ends: Mapping[TopicPartition, int]
+) -> None:
+    """Bring logs and checkpoints to their ends. A run may have ended between copies and their checkpoint."""
+    async with target.another() as client:
+        await client.call(partial(_extend, ends))
+    for move in observed.moves:
+        begun = begun_topics(observed.state, move.name) & {*move.topics}
+        maps = await read_progress(target, move.name, settled=True)
+        extended = await read_ends(target, [copies[topic] for topic in sorted(begun)])
+        copied = final_checkpoints(maps, starts_in(observed.state, move.name), extended)
+        await target.call(partial(write_checkpoints, move=move.name, copied=copied))
+        await target.call(partial(write_promoted, move=move.name, topics=begun))
 
 
 async def _extend(ends: Mapping[TopicPartition, int], target: CopyClient) -> None:

@@ -88,6 +88,9 @@ static inline int set_slot(PyObject *object, Slot slot, PyObject *value) {
     if (!value) return -1;
     PyObject *old = SLOT(object, slot);
     SLOT(object, slot) = value;
+#ifdef CHECK_SLOTS
+    checked_slot(object, slot); /* C may never read this value again. */
+#endif
     Py_XDECREF(old);
     return 0;
 }

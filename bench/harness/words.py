@@ -17,7 +17,7 @@ def ask(port: int, word: str) -> str:
 
 
 def mode_in(answer: str) -> str | None:
-    """`leader`, `follower` and the like from an answer to `srvr`; None from a server that serves nobody."""
+    """`leader`, `follower` and the like from an answer to `srvr`; None from a server that is not serving."""
     found = [line.removeprefix("Mode: ").strip() for line in answer.splitlines() if line.startswith("Mode: ")]
     return found[0] if found else None
 

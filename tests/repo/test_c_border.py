@@ -44,3 +44,13 @@ def test_each_twin_exists():
         assert re.search(rf"^\w.*\b{function}\(", (REPOSITORY / path).read_text(encoding="utf-8"), re.MULTILINE), (
             function
         )
+
+
+def test_private_names_that_c_looks_up_are_marked():
+    """Renaming one would fail only when a request takes that path."""
+    c_files = (path for path in (REPOSITORY / "native").rglob("*.[ch]") if path.name != "shared_classes.h")
+    used = {name for path in c_files for name in re.findall(r'"(_[a-z]\w*)"', path.read_text(encoding="utf-8"))}
+    sources = (path.read_text(encoding="utf-8") for path in (REPOSITORY / "src").rglob("*.py"))
+    lines = (line for source in sources for line in source.splitlines() if line.endswith("# Used by C"))
+    of_python = {"_fields", "_ssl", "_zstd"}
+    assert {re.search(r"\b_\w+", line)[0] for line in lines} == used - of_python

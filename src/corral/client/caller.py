@@ -1,4 +1,4 @@
-"""Who makes a call: a task, or a thread of a program without asyncio."""
+"""The origin of a call: a task, or a thread of a program without asyncio."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ class ServerExchange(Protocol):
     """The server's side of one login."""
 
     user: str
-    """Who has logged in; empty until then."""
+    """The authenticated user; empty before authentication."""
     expires_ms: int
     """When that ends to count, in milliseconds since the epoch; 0: never."""
 

@@ -28,7 +28,7 @@ class KerberosError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Keys:
-    """Who this program is, and the file with its keys. Without a file a client takes the tickets of ``kinit``."""
+    """This program's principal and keytab. Without a file a client takes the tickets of ``kinit``."""
 
     principal: str | None
     keytab: Path | None

@@ -231,8 +231,8 @@ def compile_protobuf(files: dict[str, str], main: str, imports: Path | None) -> 
     except ImportError:
         raise SchemaError(f"schemas of Protobuf need a compiler: {install_hint('schemas')}") from None
     with tempfile.TemporaryDirectory() as name:
-        # Whoever wrote the schema chose the names of its imports. They must neither meet the compiler's own files, nor
-        # lie in its working directory, which an empty entry of PYTHONPATH would search for modules.
+        # The names of imports are untrusted. They must not collide with the compiler's own files, or lie in
+        # its working directory, which an empty entry of PYTHONPATH would search for modules.
         work, directory = Path(name), Path(name, "sources")
         directory.mkdir()
         serialized, sources = split_serialized(CONFLUENT_FILES | files)

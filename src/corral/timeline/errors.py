@@ -6,7 +6,7 @@ from corral.system.errors import StorageError
 
 
 class TimelineError(Exception):
-    """The work cannot go on until somebody changes something."""
+    """The work cannot go on until an operator changes something."""
 
 
 class ConflictError(TimelineError):

@@ -46,7 +46,7 @@ class Throttling:
         self._burst_ms = (windows - 1) * self._window_ms
         self._quotas: dict[_Group, dict[str, float]] = {}
         """By user and client id. The empty text stands for the default, None for any."""
-        self._rates: dict[tuple[str, str, str], tuple[float, Rate | TokenBucket] | None] = {}
+        self._rates: dict[tuple[str, str, str], tuple[float, Rate | TokenBucket] | None] = {}  # Used by C
         """Limit and rate by key, principal and client id; None without a quota. Clients of one group share it."""
         self._shared: dict[tuple[str, _Group], Rate | TokenBucket] = {}
         self._clients_max = _CLIENTS_MIN

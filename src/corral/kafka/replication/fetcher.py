@@ -323,7 +323,7 @@ class Fetcher:
         self._forgotten.clear()
 
     # Twin in C: replicate in native/broker/fetcher.c
-    def _handle(self, partition: Partition, result: FetchedRecords) -> None:
+    def _handle(self, partition: Partition, result: FetchedRecords) -> None:  # Used by C
         key = partition.topic, partition.index
         code = result.error_code
         try:

@@ -63,7 +63,7 @@ class Replicas:
         self._limited_log = RateLimitedLog(clock, log)
         self.topics: dict[str, dict[int, Partition]] = {}
         """The partitions by topic and index."""
-        self._names: dict[bytes, str] = {}
+        self._names: dict[bytes, str] = {}  # Used by C
         """The topics of these partitions, by their ids."""
         self._by_log: dict[PartitionLog, Partition] = {}
         self._offline: set[PartitionKey] = set()

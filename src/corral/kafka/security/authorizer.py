@@ -100,7 +100,7 @@ class _Users(Value[frozenset[str]]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AuthorizerSettings:
-    """Who decides about ACLs, and who needs none."""
+    """The authorizer's settings, including the super users."""
 
     authorizer_class_name: str | None = setting("authorizer.class.name", _AuthorizerName(), None)
     """None allows everything to everybody."""
@@ -112,7 +112,7 @@ class AuthorizerSettings:
 
 
 class Subject(Protocol):
-    """Who asks: a connection, or a request."""
+    """The subject of an ACL check: a connection, or a request."""
 
     @property
     def principal(self) -> str:
@@ -130,7 +130,7 @@ class Authorizer:
         self._acls = acls
         self._super_users = settings.super_users
         self._is_open = settings.allow_everyone_if_no_acl_found
-        self._decisions: dict[tuple[str, str, int, str], bool] = {}
+        self._decisions: dict[tuple[str, str, int, str], bool] = {}  # Used by C
         self.logs_everything = log.isEnabledFor(logging.DEBUG)
         """Whether the log also has what is allowed."""
         acls.on_change(self._decisions.clear)

@@ -64,7 +64,7 @@ class Token:
     token_id: str
     owner: str
     requester: str
-    """Who has asked for it, on behalf of the owner."""
+    """The principal that requested the token, on behalf of the owner."""
     renewers: tuple[str, ...]
     issued_ms: int
     max_ms: int
@@ -167,7 +167,7 @@ class DelegationTokens:
         return next((each for each in self._tokens.values() if hmac.compare_digest(each.hmac, password)), None)
 
     def credential(self, mechanism: str, token_id: str) -> TokenCredential | None:
-        """With what a login by a token is checked; None if there is no such token, or no longer."""
+        """The token's SCRAM credential; None if the token is unknown or has expired."""
         token = self._tokens.get(token_id)
         if token is None or token.has_expired(self._clock.wall_ms()):
             return None

@@ -144,7 +144,7 @@ def _is_changed_column(tokens: Sequence[Token], index: int) -> bool:
 
 
 def _before(tokens: Sequence[Token], index: int) -> int:
-    """The place of the word before, without IF EXISTS."""
+    """The index of the previous token, without IF EXISTS."""
     index -= 1
     while _word(tokens, index) in ("IF", "NOT", "EXISTS"):
         index -= 1

@@ -51,7 +51,7 @@ class State(Enum):
     PAUSED = "paused"
     STOPPED = "stopped"
     FAILED = "failed"
-    """Somebody has to change something. The reason says what."""
+    """An operator must change something. The reason says what."""
     NO_WORKER = "no worker"
     """No process runs the task. This is never stored."""
 
@@ -90,7 +90,7 @@ class Control(_Stored):
 
     wanted: Wanted = Wanted.RUNNING
     by: str = ""
-    """Who has asked."""
+    """The user who made the request."""
     at_ms: int = 0
     number: int = 0
     """Each request has a higher one. A worker that has failed tries again when it changes."""

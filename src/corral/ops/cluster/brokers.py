@@ -169,7 +169,7 @@ def restart_brokers(reporter: Reporter, brokers: Sequence[Member], timeout_s: fl
     order = sorted(range(len(brokers)), key=lambda n: (restart_rank(healths[n]), is_well[n], ids[n] == controller))
     for done, n in enumerate(order):
         is_ready = not is_well[n] or await_sync(reporter, brokers, timeout_s)
-        # A broker that served nobody may have recovered since.
+        # A broker that was not serving may have recovered since.
         if is_ready and (healths[n].mode or brokers[n].health().mode):
             is_ready = await_safe_stop(reporter, brokers[n], brokers, timeout_s)
         if is_ready:

@@ -172,7 +172,7 @@ def restart_in_turn(reporter: Reporter, members: Sequence[Member]) -> bool:
     modes = [health.mode for health in found]
     order = sorted(range(len(members)), key=lambda n: (restart_rank(found[n]), modes[n] == "leader"))
     for done, n in enumerate(order):
-        # A member that served nobody may have recovered since.
+        # A member that was not serving may have recovered since.
         may_be_needed = any(modes) and (modes[n] or members[n].health().mode)
         if may_be_needed and not await_safe_stop(reporter, members[n], members, SERVICE_LIMIT_S):
             reporter.error(f"not restarted: {', '.join(members[other].name for other in order[done:])}")

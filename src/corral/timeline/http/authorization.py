@@ -1,4 +1,4 @@
-"""Who may ask: users with passwords, by HTTP's Basic authorization."""
+"""HTTP Basic authentication of users with passwords."""
 
 from __future__ import annotations
 

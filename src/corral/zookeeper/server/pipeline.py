@@ -311,7 +311,7 @@ class WritePipeline:
         """A session is about to be created: accept its writes from now on."""
         self.preparer.open_session(session_id, timeout_ms)
 
-    def _commit_soon(self) -> None:
+    def _commit_soon(self) -> None:  # Used by C
         if not self._is_commit_due:
             self._is_commit_due = True
             self._seen = self._rounds = 0

@@ -598,7 +598,7 @@ class DataTree:
         elif name == USAGE_NAME:
             self._recount_usage(limited)
 
-    def _count_usage(self, path: bytes, byte_difference: int, count_difference: int) -> None:
+    def _count_usage(self, path: bytes, byte_difference: int, count_difference: int) -> None:  # Used by C
         limited = self.quotas.covering(path)
         if limited is None:
             return

@@ -120,7 +120,7 @@ class Fetch:
         if not (self._is_paced() and self._pause()):
             self._read_due(self._send_or_wait)
 
-    def _continue_start(self, is_cold: bool) -> None:
+    def _continue_start(self, is_cold: bool) -> None:  # Used by C
         """The C extension has read only the first of the partitions that are due."""
         self._read_rest(self._send_or_wait, is_cold=is_cold)
 
@@ -128,7 +128,7 @@ class Fetch:
         session = self._session
         return not session.session_id and not session.is_follower and len(session.positions) >= PARTITIONS_PER_MS
 
-    def _pause(self) -> bool:
+    def _pause(self) -> bool:  # Used by C
         """Start later, if the previous response was too recent. Returns whether."""
         left_ms = self._answer.connection.next_fetch_ms - self._context.clock.monotonic_ms()
         if not 0 < left_ms <= self._request.max_wait_ms or self._request.bytes_min <= 0:
@@ -142,10 +142,10 @@ class Fetch:
         self._session.request = self._turn = None
         self._read_due(self._send_or_wait)
 
-    def _plan_pause(self) -> None:
+    def _plan_pause(self) -> None:  # Used by C
         self._answer.connection.next_fetch_ms = self._context.clock.monotonic_ms() + pause_ms(self._reader)
 
-    def _send_or_wait(self) -> None:
+    def _send_or_wait(self) -> None:  # Used by C
         session = self._session
         if self._has_enough() or self._request.max_wait_ms <= 0:
             self._send()
@@ -206,7 +206,7 @@ class Fetch:
             return self._begin().read(due)
         return len(due) <= len(reader.results) or reader.read([each for each in due if each not in woken])
 
-    def _wait_for_more(self) -> None:
+    def _wait_for_more(self) -> None:  # Used by C
         """What has changed is not enough for a response."""
         self._first_results = None
         if self._reader.size:
@@ -216,7 +216,7 @@ class Fetch:
         for position, _ in self._reader.results:
             position.watch()
 
-    def _gather(self) -> None:
+    def _gather(self) -> None:  # Used by C
         """Count the bytes of the partitions that have changed. Records are read when the sum reaches ``min_bytes``."""
         if self._gathered is None:
             self._gathered, self._gathered_bytes, self._first_results = {}, 0, None
@@ -238,7 +238,7 @@ class Fetch:
         if self._session.request is self and self._turn is None:
             self._finish()
 
-    def _finish(self) -> None:
+    def _finish(self) -> None:  # Used by C
         """Stop waiting, and respond with what there is now."""
         self._stop()
         self._read_due(self._send)
@@ -249,7 +249,7 @@ class Fetch:
         code = ErrorCode.INVALID_FETCH_SESSION_EPOCH
         self._answer.send(fetch_codec.build_response(self._head, (), self._version, error_code=code))
 
-    def _lose(self) -> None:
+    def _lose(self) -> None:  # Used by C
         """The connection is gone. Without this response the client cannot continue its session."""
         self._abandon()
         self._context.fetch_sessions.end(self._session.session_id)
@@ -278,7 +278,7 @@ class Fetch:
         if not self._session.session_id:
             self._session.close()
 
-    def _send(self) -> None:
+    def _send(self) -> None:  # Used by C
         session = self._session
         session.woken.clear()
         throttle_ms = self._charge_quotas()

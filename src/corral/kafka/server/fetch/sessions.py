@@ -238,7 +238,7 @@ class FetchSessions:
         self._slots = slots
         self._clock = clock
         self._random = random
-        self._sessions: dict[int, FetchSession] = {}
+        self._sessions: dict[int, FetchSession] = {}  # Used by C
         """The session that was not used for the longest time comes first."""
         self._partitions = 0
         """The number of partitions in all sessions."""

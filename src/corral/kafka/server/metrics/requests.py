@@ -73,7 +73,7 @@ class RequestMetrics:
     """The requests of all kinds."""
 
     def __init__(self) -> None:
-        self._kinds: dict[str, RequestTimes] = {}
+        self._kinds: dict[str, RequestTimes] = {}  # Used by C
         self._period_began_s = time.monotonic()
 
     def __getitem__(self, name: str) -> RequestTimes:

@@ -73,7 +73,7 @@ class Traffic:
 
     def __init__(self, replicas: Replicas) -> None:
         self._replicas = replicas
-        self._topics: dict[str, TopicTraffic] = {}
+        self._topics: dict[str, TopicTraffic] = {}  # Used by C
         self._gone = TopicTraffic()
         """Topics of which the broker has no partition any more."""
         self._marks: dict[Partition, _Mark] = {}
@@ -88,7 +88,7 @@ class Traffic:
             if position.partition is not None:
                 self._count_fetched(position.partition, result, is_follower)
 
-    def _count_fetched(self, partition: Partition, result: FetchedPartition, is_follower: bool) -> None:
+    def _count_fetched(self, partition: Partition, result: FetchedPartition, is_follower: bool) -> None:  # Used by C
         topic = self._topics.get(partition.topic) or self._topic(partition.topic)
         topic.fetch_requests += 1
         if is_follower:

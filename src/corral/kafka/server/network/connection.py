@@ -374,7 +374,7 @@ class Connection(asyncio.BufferedProtocol):
         self.is_closed = True
         reset(self._transport)
 
-    def _handle_frames(self, data: memoryview, position: int, end: int) -> None:
+    def _handle_frames(self, data: memoryview, position: int, end: int) -> None:  # Used by C
         """Handle the requests in ``data[position:end]``, and keep what is left."""
         pending = self._pending
         service = self._service

@@ -98,7 +98,7 @@ class PendingChange:
     before: str
     """What the tables looked like before."""
     statement: str = ""
-    """What is run. Whoever reads the log of the target learns from it that the change was not made there first."""
+    """The statement to run. It tells readers of the target's binlog that the change did not originate there."""
 
     def without_statement(self) -> PendingChange | None:
         """What remains to be stored when the statement has ended."""

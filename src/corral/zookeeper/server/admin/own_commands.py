@@ -1,4 +1,4 @@
-"""Commands that Apache's server does not have: for the console, and for whoever asks the admin port for them.
+"""Commands that Apache's server does not have: for the console, and for other clients of the admin port.
 
 They may wait for a thread or another process, and they may change something. So they are apart from the others.
 """

@@ -228,7 +228,7 @@ def test_moves():
         follow(message_of("move/checkpoints/bindings.py", "move"), "move verify", *ends, "move")
 
         follow(message_of("move/acls.py", "move"), "move run", add=f"--once {both}")
-        assert "LAG" in follow(message_of("move/promotion.py", "move status"), "move status", add=both)
+        assert "LAG" in follow(message_of("move/promotion_decisions.py", "move status"), "move status", add=both)
         follow(message_of("move/metadata_decisions.py", "move"), "move cutover", add=f"app {both}")
         for topic in ("t", "unrelated"):
             run(f"topic produce {topic} -b {new.address}", typed="b")

@@ -91,7 +91,7 @@ def _missing(context: click.Context, line: str) -> Iterator[str]:
         option = find_parameter(command, spelling)
         if option is not None and set(option.opts).isdisjoint(arguments):
             own = _REVERSED.get(spelling, spelling) if context.params.get("back") else spelling
-            for value in _given(context, own) or implied.get(spelling, ()):
+            for value in _given(context, own) or implied.get(spelling, []):
                 yield from (spelling, value)
 
 

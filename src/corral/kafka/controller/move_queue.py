@@ -17,9 +17,9 @@ THROTTLED_RATE: Final = 50_000_000
 """The default, in bytes per second: 40% of a gigabit link."""
 
 
-def busy_brokers(leader: int, adding: Sequence[int]) -> tuple[int, ...]:
+def busy_brokers(leader: int | None, adding: Sequence[int]) -> tuple[int, ...]:
     """The brokers that send or receive records for a move."""
-    return (leader, *adding) if adding else ()
+    return (leader, *adding) if adding and leader is not None else tuple(adding)
 
 
 class MoveQueue:

@@ -105,6 +105,9 @@ def _given(context: click.Context, spelling: str) -> list[str]:
     values = [str(each) for each in (value if isinstance(value, tuple) else (value,)) if each is not None]
     if spelling == "-X":
         return [redact_assignment(each) for each in values if each.startswith(_CONNECTION_SETTINGS)]
+    if spelling in _SSH:
+        # Another program's arguments may have a password in any form.
+        return [name.upper() if len(each.split()) > 1 else each for each in values]
     return values
 
 

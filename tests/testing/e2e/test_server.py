@@ -125,7 +125,7 @@ def test_serves_clients_and_shows_its_state(server: Server, connect: ClientFacto
     session_id = client.client_id[0]
     assert server.tree() == {"/app": b"", "/app/config": b"v1", "/app/worker": b""}
     (session,) = server.sessions()
-    assert (session.id, session.timeout_ms, session.connected) == (session_id, 10_000, True)
+    assert (session.id, session.timeout_ms, session.connected) == (session_id, 30_000, True)
     assert session.ephemerals == ("/app/worker",)
     assert str(session) == hex(session_id)
     (connection,) = server.connections()

@@ -68,7 +68,7 @@ class Application:
         self._journal = directory / "acknowledged"
         self._position = 0
         classes = java_classes("ExactlyOnce", ApacheNode().class_path)
-        command = [*light_jvm(classes), "-Xlog:disable", "ExactlyOnce", servers, str(PARTITIONS)]
+        command = [*light_jvm(directory, "INFO", classes), "-Xlog:disable", "ExactlyOnce", servers, str(PARTITIONS)]
         with self._journal.open("wb") as journal, (directory / "output-application").open("wb") as errors:
             self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=journal, stderr=errors)
 
@@ -90,6 +90,13 @@ class Application:
         """Whether a newer input of every partition has been transformed and committed."""
         self._read_journal()
         return _all_reach(self._acknowledged, time_s)
+
+    def ages_s(self) -> dict[str, int | None]:
+        """The age of each partition's last acknowledged input."""
+        return {
+            f"{topic}-{partition}": round(time.time() - _input_ms(log[-1]) / 1000) if log else None
+            for (topic, partition), log in self._acknowledged.items()
+        }
 
     def check(self, wait: Callable[[Callable[[], bool]], bool]) -> Verdict | None:
         """Read both topics from their start; None if ``wait`` gives up.

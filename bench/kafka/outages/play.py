@@ -36,6 +36,8 @@ class Outcome:
     resumed_after_s: float | None = None
     """From the start of the last node that was needed to a commit in every partition, without an operator."""
     new_records: int = 0
+    stall: list[str] = field(default_factory=list, repr=False)
+    """The state of the application and the nodes when a wait first failed."""
 
     @property
     def is_survived(self) -> bool:
@@ -51,6 +53,7 @@ class _Stage:
 
     def __init__(self, side: BrokerSide, directory: Path, timeout_s: float, cleanup: ExitStack, first: Outage) -> None:
         self._timeout_s = timeout_s
+        self._directory = directory
         self._checked_records = 0
         self._cluster = cluster = Cluster(side, directory, cleanup)
         cluster.flushes = first.is_power_failure
@@ -149,7 +152,7 @@ class _Stage:
             if serves:
                 outcome.resumed_after_s = round(time.monotonic() - begun_s, 1)
             elif must_serve:
-                self._log_state()
+                self._log_state(outcome)
         time.sleep(last.pause_s)
         cluster.start(last.node)
         begun_s = time.monotonic()
@@ -158,18 +161,26 @@ class _Stage:
             outcome.verdict = self._check()
         return outcome
 
-    def _log_state(self) -> None:
+    def _log_state(self, outcome: Outcome) -> None:
+        lines = [f"seconds behind: {self._application.ages_s()}"]
         for node in NODES:
-            states = {
-                name: (state.leader_id, state.isr_nodes) for name, state in self._cluster.partitions(node).items()
-            }
-            _log(f"  node {node} has ended {self._cluster.exits[node]} times; leaders and ISRs: {states}")
+            states = " ".join(
+                f"{name.strip('_')[:3]}{state.partition_index}={state.leader_id}/{state.leader_epoch}/"
+                + "".join(map(str, state.isr_nodes))
+                for name, state in sorted(self._cluster.partitions(node).items())
+            )
+            lines.append(f"node {node} has ended {self._cluster.exits[node]} times; leader/epoch/ISR: {states}")
+        for path in sorted(self._directory.glob("output-*")):
+            lines += [f"{path.name}: {line}" for line in path.read_text(errors="replace").splitlines()[-2:]]
+        outcome.stall = outcome.stall or lines
+        for line in lines:
+            _log(f"  {line}")
 
     def _operate(self, outcome: Outcome) -> None:
         """Try each remedy that fits once, until the topics can be checked."""
         cluster, tried = self._cluster, outcome.interventions
         while outcome.verdict is None:
-            self._log_state()
+            self._log_state(outcome)
             is_offline = any(state.leader_id < 0 for node in NODES for state in cluster.partitions(node).values())
             if len(cluster.crash_looping) == 1 and "new disks" not in tried:
                 tried.append("new disks")

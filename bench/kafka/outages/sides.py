@@ -8,19 +8,28 @@ from bench.harness.sides import REPOSITORY, java
 
 _LOG4J_FILE = "timed-log4j.properties"
 _LOG4J = (
-    "log4j.rootLogger=WARN,out\nlog4j.appender.out=org.apache.log4j.ConsoleAppender\n"
+    "log4j.rootLogger=${log.level},out\n"
+    "log4j.appender.out=org.apache.log4j.ConsoleAppender\nlog4j.appender.out.target=System.err\n"
     "log4j.appender.out.layout=org.apache.log4j.PatternLayout\n"
     "log4j.appender.out.layout.ConversionPattern=%d %p %m%n\n"
     "log4j.logger.org.apache.kafka.clients.NetworkClient=ERROR\n"
 )
 
 
-def light_jvm(*class_path: Path) -> list[str]:
-    """A JVM with Kafka 4's jars that needs little CPU time to start, because a schedule starts it 150 times."""
+def light_jvm(directory: Path, log_level: str, *class_path: Path) -> list[str]:
+    """A JVM with Kafka 4's jars that needs little CPU time to start, because a schedule starts it 150 times.
+
+    It logs to its standard error. The settings for that are written to ``directory``.
+    """
+    if not (directory / _LOG4J_FILE).exists():
+        (directory / _LOG4J_FILE).write_text(_LOG4J)
+    # Kafka 4's jars come without a logging backend.
+    class_path += (*sorted((REPOSITORY / ".peers" / "kafka").glob("*reload4j*.jar")), directory)
+    logging = (f"-Dlog4j.configuration={_LOG4J_FILE}", f"-Dlog.level={log_level}")
     jars = REPOSITORY / ".peers" / "kafka-4"
     flags = ("-Xmx384m", "-Xms128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData")
     archive = [f"-XX:SharedArchiveFile={path}" for path in jars.glob("classes.jsa")]
-    return [java(), *flags, *archive, "-cp", ":".join(map(str, (jars.resolve() / "*", *class_path)))]
+    return [java(), *flags, *logging, *archive, "-cp", ":".join(map(str, (jars.resolve() / "*", *class_path)))]
 
 
 class CorralNode(CorralBroker):
@@ -38,19 +47,10 @@ class ApacheNode(ApacheBroker):
         super().__init__(is_kraft=True)
 
     def command(self, properties: Path) -> list[str]:
-        # Kafka 4's jars come without a logging backend.
-        backend = sorted((REPOSITORY / ".peers" / "kafka").glob("*reload4j*.jar"))
-        return [
-            *light_jvm(*backend, properties.parent),
-            f"-Dlog4j.configuration={_LOG4J_FILE}",
-            "kafka.Kafka",
-            str(properties),
-        ]
+        return [*light_jvm(properties.parent, "WARN"), "kafka.Kafka", str(properties)]
 
     def prepare(self, properties: Path) -> None:
         """Format new volumes with the cluster's id, as a Helm chart does before each start."""
         (log_dirs,) = re.findall(r"^log\.dirs=(.*)", properties.read_text(), re.MULTILINE)
         if not all(Path(directory, "meta.properties").exists() for directory in log_dirs.split(",")):
             super().prepare(properties)
-        if not (logging := properties.with_name(_LOG4J_FILE)).exists():
-            logging.write_text(_LOG4J)

@@ -30,5 +30,6 @@ def test_no_record_is_lost_or_repeated(tmp_path: Path) -> None:
     side = CorralNode(Path(sys.executable).with_name("corral"))
     with closing(play(side, outages, tmp_path, timeout_s=120)) as outcomes:
         for outage, outcome in zip(outages, outcomes, strict=True):
-            assert outcome.is_survived, outage
-            assert not outcome.waited_for_third, outage
+            report = "\n".join([str(outage), *outcome.stall])
+            assert outcome.is_survived, report
+            assert not outcome.waited_for_third, report

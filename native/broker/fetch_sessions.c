@@ -141,6 +141,7 @@ void discard_positions(PyObject *session) {
 /* `Position.is_behind` */
 static bool is_behind(PyObject *position) {
     PyObject *partition = SLOT(position, in_position.partition);
+    if (!is_set(SLOT(position, in_position.session), in_fetch_session.is_follower)) return false;
     return partition != Py_None && int_field(SLOT(position, in_position.wanted), WANTED_OFFSET) <
                                        int_in(SLOT(partition, in_partition.log), in_log.end_offset);
 }
@@ -152,11 +153,10 @@ static bool is_known(PyObject *position, PyObject *fetched) {
 }
 
 int watch_results(PyObject *session, PyObject *results) {
-    bool is_follower = is_set(session, in_fetch_session.is_follower);
     for (Py_ssize_t i = 0; i < PyList_GET_SIZE(results); i++) {
         PyObject *result = PyList_GET_ITEM(results, i), *position = FIELD(result, RESULT_POSITION);
         int status = watch(position);
-        if (!status && (fetched_bytes(FIELD(result, RESULT_FETCHED)) || (is_follower && is_behind(position))))
+        if (!status && (fetched_bytes(FIELD(result, RESULT_FETCHED)) || is_behind(position)))
             status = wake(session, position);
         else if (!status && is_set(position, in_position.is_idle) && is_known(position, FIELD(result, RESULT_FETCHED)))
             status = discard_key(SLOT(session, in_fetch_session.due), position);
@@ -188,7 +188,8 @@ static int select_result(PyObject *due, PyObject *position, PyObject *fetched, P
                                                    FIELD(fetched, FETCHED_LOG_START_OFFSET));
         if (set_slot(position, in_position.known, known) < 0 || PyList_Append(selected, fetched) < 0) return -1;
     }
-    if (is_set(position, in_position.is_idle)) return discard_key(due, position) < 0 ? -1 : watch(position);
+    if (is_set(position, in_position.is_idle) && !is_behind(position))
+        return discard_key(due, position) < 0 ? -1 : watch(position);
     if (!has_content || PyDict_GET_SIZE(due) <= 1) return 0;
     return discard_key(due, position) < 0 ? -1 : PyDict_SetItem(due, position, Py_None);
 }

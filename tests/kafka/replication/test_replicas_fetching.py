@@ -76,17 +76,55 @@ def test_a_request_names_only_partitions_that_have_changed(cluster: ReplicaClust
     assert everything(log_of(cluster, 2, 7)) == [(0, b"a")]
 
 
-def test_what_is_written_because_a_follower_has_asked_does_not_wait(cluster: ReplicaCluster) -> None:
+@pytest.mark.parametrize("marked", [(0,), (0, 2)], ids=["the request waits", "the response leaves at once"])
+def test_what_is_written_because_a_follower_has_asked_does_not_wait(cluster: ReplicaCluster, marked) -> None:
+    def write_markers(_):
+        for index in marked:
+            write(cluster, 1, b"marker", index=index)
+
     cluster.start(1, 2)
-    for index in (0, 1):
+    for index in (0, 1, 2):
         cluster.lead(1, 0, (1, 2), index=index, replicas=(1, 2))
     cluster.loop.run(1000)
     write(cluster, 1, b"a")
     write(cluster, 1, b"b", index=1)
     # As the coordinator of a transaction, which writes markers when the result is replicated.
-    cluster.brokers[1].partition(index=1).when_replicated(1, lambda _: write(cluster, 1, b"marker"))
+    cluster.brokers[1].partition(index=1).when_replicated(1, write_markers)
     cluster.loop.run(30)
     assert everything(log_of(cluster, 2)) == [(0, b"a"), (1, b"marker")]
+
+
+@pytest.mark.parametrize("by_controller", [False, True])
+def test_a_follower_rejoins_the_isr_of_an_idle_partition(cluster: ReplicaCluster, by_controller) -> None:
+    cluster.start(1, 2)
+    cluster.lead(1, 0, (1, 2), replicas=(1, 2))
+    cluster.loop.run(2000)
+    partition = cluster.brokers[1].partition()
+    if by_controller:
+        cluster.lead(1, 0, (1,), partition_epoch=1, replicas=(1, 2))
+    else:
+        partition.settle_isr((1,), 1)
+    cluster.loop.run(2000)
+    assert partition.followers.wanted == (1, 2)
+
+
+def test_a_follower_that_asks_for_the_log_start_keeps_its_fetcher(cluster: ReplicaCluster, monkeypatch) -> None:
+    cluster.start(1)
+    cluster.lead(1, 0, (1,), replicas=(1, 2))
+    write(cluster, 1, b"a", b"b")
+    cluster.brokers[1].partition().delete_before(1)
+    cluster.start(2)
+    respond = cluster.brokers[1].ask
+
+    def move_the_other_partition(*request):
+        cluster.lead(2, 1, (1, 2), index=1, replicas=(1, 2))
+        return respond(*request)
+
+    monkeypatch.setattr(cluster.brokers[1], "ask", move_the_other_partition)
+    cluster.lead(1, 0, (1, 2), index=1, replicas=(1, 2))
+    cluster.lead(1, 0, (1,), partition_epoch=1, replicas=(1, 2))
+    cluster.loop.run(2000)
+    assert everything(log_of(cluster, 2)) == [(1, b"b")]
 
 
 def test_records_of_a_leader_that_was_replaced_are_cut_off(cluster: ReplicaCluster) -> None:

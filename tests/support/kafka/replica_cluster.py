@@ -84,12 +84,16 @@ class ManualLoop:
     def call_soon(self, call: Callable[..., object], *arguments: object) -> Timer:
         return self.call_at(0, call, *arguments)
 
-    def create_task(self, work: Coroutine[Any, Any, None]) -> None:
-        try:
-            work.send(None)
-        except StopIteration:
-            return
-        raise AssertionError("the coroutine waits")
+    def create_task(self, work: Coroutine[Any, Any, None]) -> SimpleNamespace:
+        def run() -> None:
+            try:
+                work.send(None)
+            except StopIteration:
+                return
+            raise AssertionError("the coroutine waits")
+
+        timer = self.call_later(0, run)
+        return SimpleNamespace(cancel=lambda: (timer.cancel(), work.close()))
 
     def run(self, duration_ms: int = 0, steps_max: int = 100_000) -> None:
         """Let time pass."""

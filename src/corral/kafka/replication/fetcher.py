@@ -118,7 +118,7 @@ class Fetcher:
         self._link: Link = links.new(leader)
         self._partitions: Shared[dict[PartitionKey, Partition]] = {}
         """What is fetched now."""
-        self._paused: dict[PartitionKey, tuple[Partition, asyncio.TimerHandle | Truncation]] = {}
+        self._paused: dict[PartitionKey, tuple[Partition, asyncio.TimerHandle | asyncio.Task[None] | Truncation]] = {}
         """What is not fetched now, and what it waits for."""
         self._limited_log = RateLimitedLog(clock)
         self._partition_backoffs: Shared[dict[PartitionKey, Backoff]] = {}
@@ -329,7 +329,7 @@ class Fetcher:
         try:
             if code == ErrorCode.OFFSET_OUT_OF_RANGE:
                 self._leave_out(key)
-                self._loop.create_task(self._find_position(partition, partition.leader_epoch))
+                self._paused[key] = partition, self._loop.create_task(self._find_position(partition))
             elif code:
                 self._pause(partition, ErrorCode(code).name)
             elif result.diverging_epoch is not None:
@@ -397,12 +397,10 @@ class Fetcher:
     def _end_pause(self, key: PartitionKey, is_urgent: bool) -> None:
         self._prepare(self._paused.pop(key)[0], is_urgent=is_urgent)
 
-    async def _find_position(self, partition: Partition, epoch: int) -> None:
+    async def _find_position(self, partition: Partition) -> None:
         """The leader's log does not have the end of this one: it was cut, or its beginning was deleted."""
         latest = await self._ask_offset(partition, _LATEST)
         earliest = await self._ask_offset(partition, _EARLIEST) if latest is not None else None
-        if self._is_closed or partition.leader_epoch != epoch or partition.leader != self._leader:
-            return
         if latest is None or earliest is None:
             self._pause(partition, "it does not say where its log begins and ends")
             return
@@ -414,8 +412,6 @@ class Fetcher:
                 producers = await partition.remote_log.producers_at(earliest)
             except StorageError as error:
                 self._pause(partition, str(error))
-                return
-            if self._is_closed or partition.leader_epoch != epoch or partition.leader != self._leader:
                 return
         if latest < partition_log.end_offset:
             self._truncate(partition, latest, "the leader's log ends there")

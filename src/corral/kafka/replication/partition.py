@@ -167,7 +167,7 @@ class Partition:
         self._coming = len(state.adding_replicas)
         self._removing = tuple(state.removing_replicas)
         self.log.set_new_copy(is_new_copy=self._broker_id in state.adding_replicas)
-        self.isr = tuple(state.isr)
+        self._set_isr(state.isr)
         if is_new_epoch:
             self.followers = None
             if not self.is_leader:
@@ -404,9 +404,16 @@ class Partition:
         if self.followers is None or partition_epoch < self.partition_epoch:
             return
         self.partition_epoch = partition_epoch
-        self.isr = tuple(isr)
+        self._set_isr(isr)
         self.followers.settle(isr, elr)
         self._update_high_watermark()
+
+    def _set_isr(self, isr: Collection[int]) -> None:
+        has_shrunk = any(broker not in isr for broker in self.isr)
+        self.isr = tuple(isr)
+        if has_shrunk:
+            # A follower rejoins when its fetch session reads the partition. Below the minimum ISR no write causes that.
+            _notify(self._end_watchers)
 
     def refuse_isr(self, now_ms: int) -> None:
         """The controller does not write the ISR that the leader wants."""

@@ -70,8 +70,12 @@ class Position:
     # Twin in C: is_behind in native/broker/fetch_sessions.c
     @property
     def is_behind(self) -> bool:
-        """Whether the log has records that a follower does not have."""
-        return self.partition is not None and self.wanted.offset < self.partition.log.end_offset
+        """Whether the log has records that a follower does not have, even if it was idle when it was read.
+
+        A follower's offset for one partition can let a coordinator write to another that the request has read before.
+        """
+        partition = self.partition
+        return self.session.is_follower and partition is not None and self.wanted.offset < partition.log.end_offset
 
     # Twin in C: wake_position in native/broker/fetch_sessions.c
     def partition_changed(self) -> None:
@@ -145,9 +149,8 @@ class FetchSession:
             return
         for position, result in results:
             position.watch()
-            if result.records.size or (self.is_follower and position.is_behind):
-                # Records that are there already count towards ``min_bytes`` at the next look. And what a follower has
-                # got may let a coordinator write to partitions that were read before.
+            if result.records.size or position.is_behind:
+                # Records that are there already count towards ``min_bytes`` at the next look.
                 self.wake(position)
             elif position.is_idle and position.known == (result.high_watermark, result.log_start_offset):
                 self.due.pop(position, None)
@@ -174,7 +177,7 @@ class FetchSession:
                 selected.append(result)
                 # An error is sent again until it is gone.
                 position.known = known if not result.error_code else None
-            if position.is_idle:
+            if position.is_idle and not position.is_behind:
                 due.pop(position, None)
                 position.watch()
             elif has_content and len(due) > 1:

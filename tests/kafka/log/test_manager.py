@@ -153,6 +153,21 @@ def test_with_flush_messages_records_are_synced_before_they_may_be_acknowledged(
     asyncio.run(run())
 
 
+@pytest.mark.parametrize("is_truncated", [False, True])
+async def test_records_that_need_a_sync_do_not_wait_for_the_next_append(tmp_path: Path, is_truncated) -> None:
+    manager = opened(tmp_path)
+    manager.start(asyncio.get_running_loop())
+    log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
+    for value in (b"a", b"b"):
+        log.append(batch(value), leader_epoch=0, now_ms=0)
+    manager.configure(log, LogConfig(flush_messages=1))
+    if is_truncated:
+        log.truncate_to(1, "a test")
+    assert log.acknowledged_end == 0
+    await until(lambda: log.acknowledged_end == log.end_offset)
+    manager.close()
+
+
 def test_old_segments_and_deleted_partitions_disappear_on_schedule(tmp_path: Path) -> None:
     clock = HandClock()
     settings = ManagerSettings(log_retention_check_interval_ms=10, log_initial_task_delay_ms=0)

@@ -48,6 +48,6 @@ class Reconfigurer:
         """Give the logs of a topic its new settings; None: the defaults of all topics have changed."""
         for (topic, _), opened in self.logs:
             if changed in (None, topic):
-                opened.config = self.config_of(topic)
+                self.logs.configure(opened, self.config_of(topic))
         if self.tiers is not None:
             self.tiers.topic_configured(changed)

@@ -102,6 +102,14 @@ class Maintenance:
 
     # Syncing
 
+    def flush_if_due(self, opened: PartitionLog) -> None:
+        """Sync records that wait for it without an append: after a crash, a truncation, or a lower ``flush.messages``.
+
+        Otherwise they would stay unreadable until the next append.
+        """
+        if opened.acknowledged_end < opened.end_offset and self._loop is not None and self._logs.is_open(opened):
+            self.flush_soon(opened)
+
     def flush_soon(self, opened: PartitionLog) -> None:
         """Sync a log in a thread. What is written meanwhile shares the next sync."""
         if opened in self._flushing:
@@ -121,6 +129,8 @@ class Maintenance:
             opened.end_flush(flush)
             if self._flushing.pop(opened) and self._loop is not None and self._logs.is_open(opened):
                 self.flush_soon(opened)
+            else:
+                self.flush_if_due(opened)
             if self._logs.on_flushed is not None:
                 self._logs.on_flushed(opened)
 

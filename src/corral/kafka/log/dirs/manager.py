@@ -234,9 +234,7 @@ class LogManager:
             except (StorageError, OSError) as error:
                 log.warning("The move of %s-%d to %s is not continued: %s", *key, directory.path, error)
         for _, each in self:
-            if each.acknowledged_end < each.end_offset:
-                # The last program has ended before a sync. These records would stay unreadable until the next append.
-                self._maintenance.flush_soon(each)
+            self._maintenance.flush_if_due(each)
         self.advance()
 
     def _restart_move(self, key: PartitionKey, directory: LogDirectory, copy: Path) -> None:
@@ -421,11 +419,10 @@ class LogManager:
                 self._fail(directory, failure)
             raise failure from error
 
-    def configure(self, topic: str, config: LogConfig) -> None:
-        """Use other settings for the logs of a topic from now on."""
-        for (name, _), each in self._logs.items():
-            if name == topic:
-                each.config = config
+    def configure(self, opened: PartitionLog, config: LogConfig) -> None:
+        """Use other settings for a log from now on."""
+        opened.config = config
+        self._maintenance.flush_if_due(opened)
 
     def delete(self, topic: str, partition: int) -> None:
         """Delete the log of a partition. Its files go after ``file.delete.delay.ms``. Raises StorageError."""
@@ -560,8 +557,8 @@ class LogManager:
                 self.delete(*key)
             except StorageError as error:
                 log.warning("cannot delete partition %s-%d: %s", *key, error)
-        elif reload.opened.acknowledged_end < reload.opened.end_offset:
-            self._maintenance.flush_soon(reload.opened)
+        else:
+            self._maintenance.flush_if_due(reload.opened)
 
     def _fail(self, directory: LogDirectory, error: StorageError) -> None:
         """Use a directory no more. What it may have lost is not known before the next start."""

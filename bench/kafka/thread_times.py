@@ -46,7 +46,7 @@ class ThreadTimes:
 
 
 def predict_gain(loop_us: float, network_us: float, io_us: float, cores: int) -> float:
-    """The rate on so many cores, over that on one.
+    """The predicted rate on ``cores`` cores, divided by the rate on one core.
 
     It assumes enough connections, and network threads for half the cores.
     The event loop waits for appends. All work of the I/O threads counts as such, and waking them as free.

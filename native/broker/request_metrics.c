@@ -1,6 +1,6 @@
 #include "broker/request_metrics.h"
 
-enum { EXACT_BITS = 4 };
+enum { EXACT_BITS = 4, BUCKETS_PER_DOUBLING = 1 << (EXACT_BITS - 1) };
 
 int64_t elapsed_ns(PyObject *begun_ns) {
     PyObject *now_ns = read_timer();
@@ -43,7 +43,8 @@ static int add_duration(PyObject *durations, int64_t duration_ns, int64_t count)
     if (set_slot(durations, in_durations.total_ns, total) < 0 || add_to(durations, in_durations.count, count) < 0)
         return -1;
     int dropped_bits = Py_MAX(64 - __builtin_clzll((uint64_t)duration_ns | 1) - EXACT_BITS, 0);
-    return increment(SLOT(durations, in_durations.buckets), duration_ns >> dropped_bits << dropped_bits, count);
+    int64_t bucket = dropped_bits * BUCKETS_PER_DOUBLING + (duration_ns >> dropped_bits);
+    return increment(SLOT(durations, in_durations.buckets), bucket, count);
 }
 
 int note_durations(PyObject *times, int64_t local_ns, int64_t remote_ns, int64_t count) {

@@ -34,3 +34,12 @@ def test_requests_that_skip_a_phase_count_as_0() -> None:
     durations = Durations()
     durations.add(8 * MS, 10)
     assert durations.percentiles([0.5, 0.95], others=90) == [0, pytest.approx(8, rel=0.13)]
+
+
+def test_a_percentile_keeps_the_four_leading_bits() -> None:
+    for shift in range(50):
+        for leading in range(8 if shift else 0, 16):
+            durations = Durations()
+            durations.add(leading << shift)
+            durations.add(((leading + 1) << shift) - 1)
+            assert durations.percentiles([0.5, 1]) == [(leading << shift) / 1e6] * 2

@@ -9,6 +9,12 @@ from corral.system.native import Shared, shared_with_c
 
 _EXACT_BITS: Final = 4
 """Leading binary digits that are kept of a value, so percentiles are exact to 6 %."""
+_BUCKETS_PER_DOUBLING: Final = 2 ** (_EXACT_BITS - 1)
+
+
+def _lower_bound_ns(bucket: int) -> int:
+    dropped_bits = max(bucket // _BUCKETS_PER_DOUBLING - 1, 0)
+    return (bucket - dropped_bits * _BUCKETS_PER_DOUBLING) << dropped_bits
 
 
 @shared_with_c("in_durations")
@@ -21,7 +27,7 @@ class Durations:
         self.count: Shared[int] = 0
         self.total_ns: Shared[int] = 0
         self._buckets: Shared[dict[int, int]] = {}
-        """Number of values, by their leading digits."""
+        """Number of values, by bucket. Rounded durations would collide as keys, because their low bits are 0."""
         self._earlier: dict[int, int] = {}
 
     # Twin in C: add_duration in native/broker/request_metrics.c
@@ -29,8 +35,8 @@ class Durations:
         """Note ``count`` times the same value."""
         self.count += count
         self.total_ns += duration_ns * count
-        rest = duration_ns.bit_length() - _EXACT_BITS
-        bucket = duration_ns >> rest << rest if rest > 0 else duration_ns
+        dropped_bits = max(duration_ns.bit_length() - _EXACT_BITS, 0)
+        bucket = dropped_bits * _BUCKETS_PER_DOUBLING + (duration_ns >> dropped_bits)
         self._buckets[bucket] = self._buckets.get(bucket, 0) + count
 
     def merge(self, other: Durations) -> None:
@@ -68,5 +74,5 @@ class Durations:
                 value = bucket
                 if seen >= share * total:
                     break
-            found.append(value / 1e6)
+            found.append(_lower_bound_ns(value) / 1e6)
         return found

@@ -24,12 +24,15 @@ class Subcommand(NamedTuple):
 
     module: str
     summary: str
+    uses_huge_pages: bool = False
 
 
 SECTIONS: Final = {
     "Start and stop": {
         "demo": Subcommand("corral.cli.demo", "Try everything: the services and the console, with a sample shop."),
-        "broker": Subcommand("corral.cli.servers.broker", "Run a broker for Kafka's clients, and what it needs."),
+        "broker": Subcommand(
+            "corral.cli.servers.broker", "Run a broker for Kafka's clients, and what it needs.", uses_huge_pages=True
+        ),
         "server": Subcommand("corral.cli.servers.server", "Run a coordination server for ZooKeeper's clients."),
         "format": Subcommand("corral.cli.servers.format", "Prepare the directories of a KRaft node."),
         "start": Subcommand("corral.cli.servers.control", "Start a server in the background."),
@@ -120,8 +123,15 @@ class Subcommands(click.Group):
         """The command with a name; None if there is no such command."""
         if cmd_name not in self._subcommands:
             return None
+        subcommand = self._subcommands[cmd_name]
+        if Subcommands.owns_process and subcommand.uses_huge_pages:
+            # Imported here because the other commands may not need it.
+            from corral.system.memory import use_huge_pages
+
+            # Before the import, because requests also touch classes and code.
+            use_huge_pages()
         load = _import_for_good if Subcommands.owns_process else importlib.import_module
-        command = getattr(load(self._subcommands[cmd_name].module), cmd_name.replace("-", "_"))
+        command = getattr(load(subcommand.module), cmd_name.replace("-", "_"))
         assert isinstance(command, click.Command)
         apply_vocabulary(command, (cmd_name,) if self.name == "corral" else (self.name or "", cmd_name))
         return command

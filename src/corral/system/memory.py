@@ -1,4 +1,4 @@
-"""How much memory this process may use."""
+"""How much memory this process may use, and how it is mapped."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Final
 
 from corral.system.cgroups import memory_limits
+from corral.system.native import NATIVE
 
 _M_ARENA_MAX: Final = -8
 
@@ -29,3 +30,12 @@ def save_address_space() -> None:
 
         with suppress(AttributeError):  # not every C library has the function
             ctypes.CDLL(None).mallopt(_M_ARENA_MAX, 1)
+
+
+def use_huge_pages() -> None:
+    """Let Linux move the objects that are made from now on into transparent huge pages, unless those are disabled.
+
+    A request touches objects all over the heap, and each small page needs its own entry in the processor's TLB.
+    """
+    if NATIVE is not None:
+        NATIVE.use_huge_pages()

@@ -28,6 +28,7 @@ PyMODINIT_FUNC PyInit__native(void) {
         add_fetch_response,
         add_fetch_sessions,
         add_fetcher,
+        add_fetcher_codec,
         add_flush,
         add_forwarding,
         add_frames,

@@ -124,6 +124,7 @@ int add_fetch_request(PyObject *module);
 int add_fetch_response(PyObject *module);
 int add_fetch_sessions(PyObject *module);
 int add_fetcher(PyObject *module);
+int add_fetcher_codec(PyObject *module);
 int add_flush(PyObject *module);
 int add_forwarding(PyObject *module);
 int add_frames(PyObject *module);

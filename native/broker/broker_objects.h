@@ -72,7 +72,8 @@ extern BrokerObjects broker;
     X(traffic, "traffic")                       \
     X(try_fetch, "try_fetch")                   \
     X(wake, "wake")                             \
-    X(wall_ms, "wall_ms")
+    X(wall_ms, "wall_ms")                       \
+    X(write, "write")
 
 #define DECLARE_NAME(member, text) PyObject *member;
 typedef struct {

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import itertools
 import struct
 from collections import deque
 from collections.abc import Callable
@@ -22,6 +21,7 @@ from corral.kafka.protocol.messages.security import (
 )
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.sasl.exchange import AuthenticationError
+from corral.system.native import Shared, shared_with_c
 from corral.system.net.address import Address
 from corral.system.net.dialing import dial
 from corral.system.tls.transport import connect_secured
@@ -51,6 +51,7 @@ _HEAD: Final = struct.Struct(">ihhih")
 _SIZE: Final = struct.Struct(">i")
 _BUFFER_BYTES: Final = 64 << 10
 _API_VERSIONS: Final = 18
+_CORRELATION_ID_MAX: Final = 2**31 - 1
 KERBEROS: Final = "GSSAPI"
 _USED_OF_SESSION: Final = 0.8
 """The part of a SASL session's lifetime (KIP-368) after which a new connection is opened."""
@@ -95,31 +96,69 @@ class AuthenticationFailedError(ConnectionError):
     """The broker refuses the credentials, or has not proved that it knows the password."""
 
 
+@shared_with_c("IN_FLIGHT")
+class _InFlight(NamedTuple):
+    """A request that waits for its response."""
+
+    number: int
+    version: int
+    body_start: int
+    read: Read
+    done: Callable[[Any], None]
+
+
+@shared_with_c("in_broker_connection")
 class BrokerConnection(asyncio.BufferedProtocol):
     """Made by :meth:`open`."""
 
+    __slots__ = (
+        "__weakref__",
+        "_buffer",
+        "_client_id",
+        "_end",
+        "_loss",
+        "_needed",
+        "_number",
+        "_raw_token",
+        "_session_end",
+        "_stream",
+        "_threads",
+        "_timeout_s",
+        "_timer",
+        "_transport",
+        "_versions",
+        "_waiting",
+        "address",
+        "is_ending",
+        "is_lost",
+        "on_lost",
+        "try_deliver",
+    )
+
     def __init__(self, client_id: str, timeout_s: float, address: Address) -> None:
         self.address = address
-        self._client_id = client_id.encode()
+        self._client_id: Shared[bytes] = client_id.encode()
         self._timeout_s = timeout_s
         self._versions: dict[int, int] = {}
         """The highest version of each request that both sides know."""
-        self._numbers = itertools.count(1)
-        self._waiting: deque[tuple[int, int, int, Read, Callable[[Any], None]]] = deque()
-        """Number, version, start of the body, and what reads and gets the response."""
-        self._buffer = memoryview(bytearray(_BUFFER_BYTES))
-        self._end = 0
+        self._number: Shared[int] = 0
+        """The correlation id of the last request."""
+        self._waiting: Shared[deque[_InFlight]] = deque()
+        self._buffer: Shared[memoryview] = memoryview(bytearray(_BUFFER_BYTES))
+        self._end: Shared[int] = 0
         """How much of the buffer is filled."""
-        self._needed = _SIZE.size
+        self._needed: Shared[int] = _SIZE.size
         self._timer: asyncio.TimerHandle | None = None
         self._raw_token: asyncio.Future[bytes | None] | None = None
         """Gets the next frame during SASL with a broker before Kafka 1.0, which has no headers there."""
         self.is_lost = False
         self._loss: OSError = ConnectionResetError("the broker has closed the connection")
-        self.is_ending = False
+        self.is_ending: Shared[bool] = False
         """Whether the SASL session ends soon: new requests belong on another connection."""
         self._session_end: asyncio.TimerHandle | None = None
         self.on_lost: Callable[[], None] | None = None
+        self.try_deliver: Callable[[BrokerConnection], bool] | None = None
+        """Lets C handle the received response and send the next request. False if Python has to do it."""
         self._threads: Threads | None = None
         self._stream: Stream | None = None
 
@@ -300,9 +339,9 @@ class BrokerConnection(asyncio.BufferedProtocol):
         if self.is_lost:
             done(None)
             return
-        number = next(self._numbers)
+        number = self._number = self._number % _CORRELATION_ID_MAX + 1
         _HEAD.pack_into(out, 0, len(out) - 4, key, version, number, len(self._client_id))
-        self._waiting.append((number, version, 5 if is_flexible else 4, read, done))
+        self._waiting.append(_InFlight(number, version, 5 if is_flexible else 4, read, done))
         if self._timer is None:
             self._watch(number)
         self._transport.write(out)
@@ -314,8 +353,8 @@ class BrokerConnection(asyncio.BufferedProtocol):
     def _check(self, oldest: int) -> None:
         self._timer = None
         if self._waiting:
-            number = self._waiting[0][0]
-            if number <= oldest:
+            number = self._waiting[0].number
+            if number == oldest:
                 self._loss = TimeoutError("the broker does not respond in time")
                 self.close()
             else:
@@ -329,11 +368,12 @@ class BrokerConnection(asyncio.BufferedProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """See asyncio.BaseProtocol."""
-        self._transport = cast("asyncio.Transport", transport)
+        self._transport: Shared[asyncio.Transport] = cast("asyncio.Transport", transport)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """See asyncio.BaseProtocol."""
         self.is_lost = True
+        self.try_deliver = None
         if self._stream is not None:
             self._stream.recall()
             self._stream = None
@@ -358,7 +398,7 @@ class BrokerConnection(asyncio.BufferedProtocol):
     def buffer_updated(self, nbytes: int) -> None:
         """See asyncio.BufferedProtocol."""
         self._end += nbytes
-        if self._end >= self._needed:
+        if self._end >= self._needed and not (self.try_deliver is not None and self.try_deliver(self)):
             self._deliver_complete()
         if nbytes and self._end and self._lend():
             self._transport.pause_reading()
@@ -416,7 +456,9 @@ class BrokerConnection(asyncio.BufferedProtocol):
             return False
         if self._raw_token is not None:
             return True
-        return bool(self._waiting) and (len(frame) < _SIZE.size or _SIZE.unpack_from(frame)[0] == self._waiting[0][0])
+        return bool(self._waiting) and (
+            len(frame) < _SIZE.size or _SIZE.unpack_from(frame)[0] == self._waiting[0].number
+        )
 
     def _deliver(self, frame: memoryview) -> bool:
         """Hand a response over. False if it is none, or the last one: then the connection has to be closed."""

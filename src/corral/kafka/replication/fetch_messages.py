@@ -169,6 +169,6 @@ def _read_partition(reader: Reader, topic: str, topic_id: bytes) -> FetchedRecor
 
 
 _native: Final = NATIVE
-"""See ``native/broker/fetcher.c``."""
+"""See ``native/broker/fetcher_codec.c``."""
 if _native is not None:
     _native.use_broker_objects(FetchedRecords=FetchedRecords, NO_UUID=NO_UUID)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.log.errors import AppendError
@@ -111,10 +112,10 @@ class Fetcher:
             settings.replica_fetch_response_max_bytes,
             settings.replica_fetch_max_bytes,
         )
-        self._identity = identity
+        self._identity: Shared[Callable[[], tuple[int, int]]] = identity
         self._clock = clock
         self._loop = loop
-        self._quota = quota
+        self._quota: Shared[ReplicationQuota] = quota
         self._link: Link = links.new(leader)
         self._partitions: Shared[dict[PartitionKey, Partition]] = {}
         """What is fetched now."""
@@ -127,18 +128,18 @@ class Fetcher:
         """How many records of its leader each partition lacked after the last response, if any."""
         self._changed: Shared[dict[PartitionKey, None]] = {}
         """Partitions whose positions the leader does not know yet."""
-        self._forgotten: dict[PartitionKey, bytes] = {}
+        self._forgotten: Shared[dict[PartitionKey, bytes]] = {}
         """Partitions that the session still has, with the ids of their topics."""
         self._names: Shared[dict[bytes, str]] = {}
         self._session_id: Shared[int] = 0
         self._session_epoch: Shared[int] = 0
-        self._is_fetching = False
+        self._is_fetching: Shared[bool] = False
         self._interruption: asyncio.TimerHandle | None = None
         self._interrupted_s = -_INTERRUPTION_S
-        self._unwritten = 0
+        self._unwritten: Shared[int] = 0
         """How many partitions wait for the disk. The next request would say that this broker has their records."""
         self._backoff = self._new_backoff()
-        self._is_closed = False
+        self._is_closed: Shared[bool] = False
 
     def __len__(self) -> int:
         return len(self._partitions) + len(self._paused)
@@ -230,7 +231,8 @@ class Fetcher:
 
     # Requests
 
-    def _fetch(self) -> None:
+    # Twin in C: fetch_again in native/broker/fetcher.c
+    def _fetch(self) -> None:  # Used by C
         if not (self._is_fetching or self._unwritten or self._is_closed) and self._partitions:
             self._is_fetching = True
             link = self._link
@@ -247,6 +249,8 @@ class Fetcher:
             log.error("broker %d is older than Kafka 2.7: its partitions cannot be followed", self._leader)
             self._answered(link, None)
             return
+        if _native is not None:
+            connection.try_deliver = partial(_native.continue_fetching, self)
         request = connection.begin(is_flexible=True)
         self._write_request(request, version)
         connection.send_encoded(
@@ -281,6 +285,7 @@ class Fetcher:
 
     # Answers
 
+    # Twin in C: handle_response in native/broker/fetcher.c
     def _answered(self, link: Link, answer: FetchResult | None) -> None:
         if link is not self._link or self._is_closed:
             return

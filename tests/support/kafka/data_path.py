@@ -27,6 +27,7 @@ from corral.kafka.server.network.connection import Connection
 from corral.kafka.server.network.receive_buffers import ReceiveBuffers
 from corral.kafka.server.produce import handler as produce_handler
 from corral.kafka.server.produce import native as produce
+from corral.kafka.server.produce.pipelined_batches import PipelinedBatches
 from corral.kafka.server.produce.transaction_admission import TransactionAdmission
 from corral.kafka.server.requests.dispatch import Dispatcher
 from tests.support.kafka.replica_cluster import Links, Requester
@@ -128,6 +129,7 @@ class Server:
             leader=lambda *_: broker.node_id,
         )
         parts.batch_work = SimpleNamespace(budget=Budget())
+        parts.pipelined_batches = PipelinedBatches()
         parts.transaction_admission = TransactionAdmission(
             parts.clock,
             SimpleNamespace(new=None),

@@ -162,7 +162,7 @@ class Producer(KafkaClient):
         partition = self._unfinished[0].partition
         leader = await self.routes.to_leader(partition)
         # As with Apache's, a broker that does not know the producer begins with any sequence number. So if the first
-        # batch were refused, the second one could take its place.
+        # batch were truncated, the second one could take its place.
         batches = self._unfinished if partition in self._known_in else self._unfinished[:1]
         sent = [(batch, leader.post(self._make_request(batch))) for batch in batches]
         has_failed = False

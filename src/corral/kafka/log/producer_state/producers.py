@@ -162,6 +162,14 @@ class Producers:
             )
         return None
 
+    def leaves_gap(self, header: BatchHeader) -> bool:
+        """Whether a batch skips sequence numbers, as far as this partition remembers its producer."""
+        producer = self._by_id.get(header.producer_id)
+        if producer is None or header.producer_epoch > producer.epoch:
+            return header.producer_id >= 0 and header.base_sequence > 0
+        skipped = (header.base_sequence - producer.last_sequence - 1) % SEQUENCES
+        return header.producer_epoch == producer.epoch and 0 < skipped < SEQUENCES // 2
+
     def check_marker(self, header: BatchHeader, marker: Marker, *, must_raise_epoch: bool = False) -> None:
         """Check the end of a transaction. Raises AppendError if an old coordinator or producer epoch sends it.
 

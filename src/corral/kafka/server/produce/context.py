@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from corral.kafka.server.produce.pipelined_batches import PipelinedBatches
 from corral.kafka.server.timeouts import Timeouts
 
 if TYPE_CHECKING:
@@ -35,6 +36,7 @@ class ProduceContext:
     throttling: Throttling
     traffic: Traffic
     transaction_admission: TransactionAdmission
+    pipelined_batches: PipelinedBatches = field(default_factory=PipelinedBatches)
     timeouts: Timeouts = field(init=False)
 
     def __post_init__(self) -> None:

@@ -279,7 +279,8 @@ class Produce:
             return refuse(data, ErrorCode.NOT_LEADER_OR_FOLLOWER)
         if acks == ALL_REPLICAS and not partition.has_enough_replicas:
             return refuse(data, ErrorCode.NOT_ENOUGH_REPLICAS)
-        return partition
+        code = context.pipelined_batches.error_for(self._answer.connection, data, partition.log.producers)
+        return refuse(data, code) if code else partition
 
     def _append(
         self,
@@ -338,6 +339,7 @@ class Produce:
         for each, result in zip(request.partitions, results, strict=True):
             if result.error_code:
                 has_errors = True
+                context.pipelined_batches.note_refusal(connection, each, result.error_code)
                 context.request_times[PRODUCE].failed(result.error_code)
                 context.traffic.refused(topic_of(context, each), result.error_code, len(each.batch or b""))
         throttle_ms = 0

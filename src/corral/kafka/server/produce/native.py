@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.log.errors import AppendError
 from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS
+from corral.kafka.records.batch import BatchHeader
 from corral.kafka.records.budget import OverBudgetError
 from corral.kafka.server.network.connection import never_produce
 from corral.kafka.server.produce.acknowledgement import Unacknowledged, respond
@@ -45,8 +46,11 @@ def _finish(
 def _append_in_python(
     partition: Partition, batch: memoryview, now_ms: int, version: int, is_transactional: bool, budget: Budget
 ) -> Appended | AppendError | StorageError | None:
-    """For C: append a batch that needs more than it does. None if it needs another turn, or a thread."""
-    if partition.log.rules.is_heavy(batch):
+    """For C: append a batch that needs more than it does. None leaves it to :class:`Produce`.
+
+    That is for a batch that needs another turn or a thread, or that may follow a refused batch.
+    """
+    if partition.log.rules.is_heavy(batch) or partition.log.producers.leaves_gap(BatchHeader.at(batch)):
         return None
     protocol = transaction_version(version, is_transactional=is_transactional)
     try:

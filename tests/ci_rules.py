@@ -3,6 +3,7 @@
 - The C extension must be there, unless ``CORRAL_NATIVE=0`` switches it off.
 - A test that is skipped fails, unless ``ALLOWED_SKIPS`` lists it.
 - A test that fails is not run again, unless it is marked ``repeat_once(reason)``. The summary names each repetition.
+  With ``only=PATTERN`` the error must match, so that a repetition cannot hide a fault of Corral.
 - A failure is printed at once: a run that is ended at its time limit never prints its summary.
 """
 
@@ -68,7 +69,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]):
         if not mark.args or not item.get_closest_marker("interop"):
             raise pytest.UsageError(f"{item.nodeid}: repeat_once needs a reason, and is for interop tests only")
         if _is_ci():
-            item.add_marker(pytest.mark.flaky(reruns=1))
+            item.add_marker(pytest.mark.flaky(reruns=1, only_rerun=mark.kwargs.get("only", ".")))
             item.user_properties.append(("repeat_once", mark.args[0]))
     return result
 

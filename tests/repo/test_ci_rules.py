@@ -13,7 +13,7 @@ def test_fails_once(seen=[]):
     seen.append(1)
     assert len(seen) == 2
 """
-REPEATABLE = "@pytest.mark.interop\n@pytest.mark.repeat_once('the peer is moody')"
+REPEATABLE = "@pytest.mark.interop\n@pytest.mark.repeat_once('the peer is moody', only='1 == 2')"
 
 
 def run(directory, tests, conftest=""):
@@ -34,6 +34,7 @@ def run(directory, tests, conftest=""):
         ("pytest.importorskip('no_such_module')", "not in ALLOWED_SKIPS"),
         ("@pytest.mark.xfail\ndef test_a(): assert False", "not in ALLOWED_SKIPS"),
         (FAILS_ONCE, "1 failed"),
+        (REPEATABLE.replace("1 == 2", "another error") + FAILS_ONCE, "1 failed"),
         (f"@pytest.mark.flaky{FAILS_ONCE}", "use repeat_once"),
         (f"@pytest.mark.repeat_once('a race'){FAILS_ONCE}", "for interop tests only"),
         (f"{REPEATABLE}\n@pytest.mark.parametrize('n', range(16))\ndef test_a(n): pass", "at most 15"),

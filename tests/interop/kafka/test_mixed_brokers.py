@@ -30,7 +30,14 @@ EVERY_BROKER = (
 pytestmark = pytest.mark.timeout(1200)
 
 
-@pytest.mark.repeat_once("librdkafka sometimes waits for ever for a group coordinator that has gone")
+def values_of(partitions: dict[int, list[tuple[int, int]]]) -> dict[int, list[int]]:
+    return {partition: [value for _, value in records] for partition, records in partitions.items()}
+
+
+@pytest.mark.repeat_once(
+    "librdkafka sometimes waits for ever for a group coordinator that has gone",
+    only="everything is copied|^KafkaException: .*(TIMED_OUT|_TRANSPORT|COORD)",
+)
 @pytest.mark.parametrize(
     "steps", [pytest.param(CLEAN_STOPS, id="clean"), pytest.param(EVERY_BROKER, id="all", marks=pytest.mark.soak)]
 )
@@ -53,16 +60,18 @@ def test_cluster_moves_from_one_kind_to_the_other_and_back(tmp_path: Path, steps
                 cluster.replace(number, command, ending)
             writing.wait_for_more()
             writing.end()
-            written = sum(len(each) for each in writing.acknowledged.values())
+            records = values_of(writing.check(cluster))
+            written = sum(map(len, records.values()))
             wait_until(lambda: first.copied + second.copied >= written, "everything is copied", LIMIT_S)
             first.end()
             second.end()
-        writing.check(addresses)
-        records = {
-            partition: [value for _, value in found] for partition, found in everything(addresses, "records").items()
-        }
-        copies = {
-            partition: [value for _, value in found] for partition, found in everything(addresses, "copies").items()
-        }
+        copies = {}
+
+        def are_visible() -> bool:
+            """A commit returns before its markers are written."""
+            copies.update(values_of(everything(addresses, "copies")))
+            return sum(map(len, copies.values())) >= written
+
+        wait_until(are_visible, "all committed copies can be read")
         assert copies == records
         cluster.check_replicas()

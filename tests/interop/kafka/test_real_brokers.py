@@ -205,7 +205,7 @@ def test_faults(tmp_path: Path, commands: Sequence[Sequence[str]]) -> None:
             gap_s = writing.longest_gap_s(began_s, time.monotonic())
             print(f"{size} brokers, {fault.__name__}: {gap_s:.1f} s without an acknowledged write")
         writing.end()
-        writing.check(cluster.addresses)
+        writing.check(cluster)
         cluster.check_replicas()
 
 

@@ -43,7 +43,10 @@ def zookeeper() -> Iterator[Server]:
             CORRAL,
             KAFKA_JARS,
             id="apache-then-corral",
-            marks=pytest.mark.repeat_once("Apache's broker can refuse a record that races with a transaction marker"),
+            marks=pytest.mark.repeat_once(
+                "Apache's broker can refuse a record that races with a transaction marker",
+                only="^AssertionError: before the restart",
+            ),
         ),
         # In CI, Apache's broker takes over our logs in test_logs.py.
         pytest.param(CORRAL, APACHE, KAFKA_JARS, id="corral-then-apache", marks=pytest.mark.soak),
@@ -52,7 +55,7 @@ def zookeeper() -> Iterator[Server]:
 def test_transactions(zookeeper: Server, tmp_path: Path, first: Sequence[str], then: Sequence[str], jars: Path) -> None:
     """The broker is replaced in the middle of a transaction; Corral's is killed when it replaces itself."""
     program = compiled("KafkaTransactions", jars)
-    results = {}
+    results, failed = {}, "before"
     often = {"transaction_abort_timed_out_transaction_cleanup_interval_ms": 500}
     with KafkaBroker(first, f"{zookeeper.address}{tmp_path}", tmp_path, **often) as broker:
         errors = (tmp_path / "errors").open("w")
@@ -66,6 +69,8 @@ def test_transactions(zookeeper: Server, tmp_path: Path, first: Sequence[str], t
             assert process.stdout is not None
             for line in process.stdout:
                 if line == "? restart\n":
+                    if "failed" not in results.values():
+                        failed = "after"
                     if first is then is CORRAL:
                         broker.crash()
                     else:
@@ -77,4 +82,4 @@ def test_transactions(zookeeper: Server, tmp_path: Path, first: Sequence[str], t
                 elif line.startswith(("ok ", "failed ")):
                     outcome, _, check = line.strip().partition(" ")
                     results[check] = outcome
-    assert results == dict.fromkeys(CHECKS, "ok"), (tmp_path / "errors").read_text()[-5000:]
+    assert results == dict.fromkeys(CHECKS, "ok"), f"{failed} the restart: {(tmp_path / 'errors').read_text()[-5000:]}"

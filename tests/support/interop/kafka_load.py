@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, Self, TypeVar
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from tests.support.interop.kafka_brokers import LIMIT_S
+from tests.support.kafka.delivery import delivery_faults, epoch_starts
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     from confluent_kafka import Message
+
+    from tests.support.interop.kafka_cluster import KafkaCluster
 
 T = TypeVar("T")
 
@@ -117,6 +120,9 @@ class Writing(_Program):
                 except BufferError:
                     break
                 self._count += 1
+                if self._count == self._partitions:
+                    # Apache's broker can lose a partition's first batch if a second one is in flight (KAFKA-15591).
+                    self._producer.flush(LIMIT_S)
             self._producer.poll(PAUSE_S)
             time.sleep(PAUSE_S)
         left = self._producer.flush(LIMIT_S)
@@ -154,19 +160,15 @@ class Writing(_Program):
             longest = max(longest, *(then - now for now, then in pairwise(within)))
         return longest
 
-    def check(self, addresses: str) -> None:
-        """Each record is there once, in order, at the offset that was acknowledged."""
+    def check(self, cluster: KafkaCluster) -> dict[int, list[tuple[int, int]]]:
+        """Each record is there, in order, at the offset that was acknowledged. Returns :func:`everything`."""
         assert self.failures == []
-        values = everything(addresses, self._topic)
+        records = everything(cluster.addresses, self._topic)
         for partition, acknowledged in self.acknowledged.items():
-            found = {value: offset for offset, value in values[partition]}
-            lost = {
-                value: offset
-                for value, offset in acknowledged.items()
-                if value not in found or offset not in (None, found[value])
-            }
-            assert not lost, f"partition {partition}: {len(lost)} acknowledged records are lost, one is {min(lost)}"
-            assert [value for _, value in values[partition]] == list(range(len(acknowledged)))
+            log = max(cluster.logs(self._topic, partition).values(), key=len)
+            faults = delivery_faults(acknowledged, records[partition], epoch_starts(log))
+            assert not faults, f"partition {partition} has {len(faults)} faults: {'; '.join(faults[:5])}"
+        return records
 
 
 class Copying(_Program):

@@ -50,6 +50,7 @@ PRINTED = {
         'FAILED b"ValueError',
         "worker-8 AnswerState.AB",
     ],
+    "recipes/election.md": ["leading, with the fencing number", "mine for"],
     "recipes/membership.md": [
         "web-1 b'10.0.0.5:8080'",
         "MemberEventKind.UPDATED b'10.0.0.5:8081'",
@@ -64,7 +65,6 @@ PRINTED = {
     "recipes/ownership.md": [
         "mine, with the fencing number",
         "others may read again",
-        "leading, with the fencing number",
     ],
     "recipes/queues.md": ["b'to anna' [b'to bert', b'to cleo'] None", "processing b'resize 17.png'"],
     "recipes/standby.md": [],

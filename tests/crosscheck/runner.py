@@ -53,8 +53,8 @@ QUOTA_PREFIXES: Final = (b"/q", b"/zookeeper/quota")
 REPLY_LIMIT_S: Final = 60.0
 """A reply that takes longer is written down as missing."""
 
-END_LIMIT_S: Final = 3.0
-"""How long a connection that should be closed by the server is given."""
+END_PINGS: Final = 5
+"""How long the server may take to close a connection. Pings are counted, because a stall uses up only one."""
 
 PING_INTERVAL_S: Final = 0.5
 """How often the others are kept alive meanwhile."""
@@ -390,9 +390,10 @@ class Runner:
 
     def _wait_for_end(self, client: _Client, *, rest_matters: bool = True) -> None:
         self._clients.pop(client.name, None)
-        until = time.monotonic() + END_LIMIT_S
         left = client.raw.wait_for_end(time.monotonic() + PING_INTERVAL_S)
-        while not client.raw.closed and time.monotonic() < until:
+        for _ in range(END_PINGS):
+            if client.raw.closed:
+                break
             self._settle()
             left = client.raw.wait_for_end(time.monotonic() + PING_INTERVAL_S)
         self._note(client.name, "end", "closed by the server" if client.raw.closed else "left open")

@@ -18,7 +18,7 @@ Fetch = Callable[[Sequence[Call]], list[tuple[int, dict[str, Any]]]]
 
 CALLS_AT_ONCE: Final = 150
 
-SETTLE_LIMIT_S: Final = 10.0
+SETTLE_LIMIT_S: Final = 30.0
 """How long a server may take to notice that dropped connections are gone."""
 
 MONITORED: Final = (

@@ -15,7 +15,7 @@ from tests.crosscheck.comparison import compare
 from tests.crosscheck.crosscheck import parse_atoms
 from tests.crosscheck.generator import make_plan
 from tests.crosscheck.minimiser import minimise
-from tests.crosscheck.normaliser import Normaliser, wall_ms
+from tests.crosscheck.normaliser import Normaliser
 from tests.crosscheck.plan import Atom, Batch, Bytes, Call, Step, SubHeader, atoms, keep
 from tests.crosscheck.replies import Moment, SessionId, Zxid, decode_body, session_password
 from tests.crosscheck.runner import Frame, StepRecord, Transcript
@@ -93,10 +93,11 @@ def test_a_zxid_consumed_unseen_is_reported() -> None:
     assert [difference.operation for difference in compare(left, right)] == ["zxids consumed"]
 
 
-def test_times_must_lie_in_their_step_and_agree() -> None:
+def test_times_must_lie_in_their_step_and_agree(monkeypatch: pytest.MonkeyPatch) -> None:
+    now = 1_700_000_000_000
+    monkeypatch.setattr("tests.crosscheck.normaliser.wall_ms", lambda: now)
     normaliser = Normaliser()
     normaliser.begin_step()
-    now = wall_ms()
     normaliser.end_step(10)
     assert normaliser.moment(Moment(now, 10)) == "of its zxid"
     assert normaliser.moment(Moment(now + 1, 10)) == "+1 ms from another stat of the same transaction"

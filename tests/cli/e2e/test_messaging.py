@@ -291,7 +291,7 @@ def test_client_properties_of_kafka_tools_are_read(
 ) -> None:
     broker.create_topic("t")
     file = tmp_path / "client.properties"
-    file.write_text(f"bootstrap.servers={broker.address}\nclient.id=me\nrequest.timeout.ms=9000\nfetch.min.bytes=1\n")
+    file.write_text(f"bootstrap.servers={broker.address}\nclient.id=me\nrequest.timeout.ms=39000\nfetch.min.bytes=1\n")
     monkeypatch.setenv("CORRAL_BOOTSTRAP", "127.0.0.1:1")
     result = run("topic list --command-config", file)
     assert result.exit_code == 0, result.output

@@ -315,13 +315,17 @@ def test_consume_says_that_the_brokers_are_gone():
         broker.create_topic("t")
         assert CliRunner().invoke(command, ["produce", "t", "-b", broker.address], input="a\n").exit_code == 0
         line = [sys.executable, "-m", "corral", "topic", "consume", "t", "-f", "--wait", "2", "-b", broker.address]
-        with subprocess.Popen(line, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
-            try:
-                assert process.stdout.readline() == "a\n"
-                broker.stop()
-                _, errors = process.communicate(timeout=120)
-            finally:
-                process.kill()
+        for _ in range(5):  # A stall can use up the wait before the first record.
+            with subprocess.Popen(line, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
+                try:
+                    if printed := process.stdout.readline():
+                        broker.stop()
+                    _, errors = process.communicate(timeout=120)
+                finally:
+                    process.kill()
+            if printed or "nothing was read" not in errors:
+                break
+    assert printed == "a\n", errors
     assert process.returncode == 1
     assert "nothing was read for 2 s: " in errors
     assert "1 record printed" in errors

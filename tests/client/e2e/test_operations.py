@@ -605,6 +605,7 @@ def test_a_protected_creation_that_is_cancelled_leaves_nothing(shared: Server, i
     asyncio.run(main())
 
 
+@pytest.mark.virtual_time
 def test_a_protected_creation_without_a_connection_is_not_sent() -> None:
     async def main() -> None:
         async with Peer() as peer:

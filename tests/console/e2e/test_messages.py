@@ -69,14 +69,14 @@ def test_the_newest_come_first_and_filters_find_the_rest(url: str, page: Page) -
     page.goto(f"{url}#/shop/topics/orders%2Fmessages")
     page.get_by_role("status").filter(has_text="100 messages").wait_for()
     first = page.locator(".grid-row").first
-    assert "899" in (first.text_content() or "")
+    first.filter(has_text="899").wait_for()
     page.get_by_role("button", name="More").click()
     page.get_by_role("status").filter(has_text="200 messages").wait_for()
 
     page.get_by_label("Condition").fill('city == "Oslo" and value.number < 500')
     page.keyboard.press("Enter")
     page.get_by_role("status").filter(has_text="5 messages").wait_for()
-    assert "k407" in (first.text_content() or "")
+    first.filter(has_text="k407").wait_for()
     page.get_by_label("Order").select_option("oldest")
     message(page, "k7").wait_for()
     page.get_by_label("Key", exact=True).fill("/^k[12]07$/")

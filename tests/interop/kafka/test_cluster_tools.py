@@ -12,7 +12,7 @@ import pytest
 from corral.testing import Server
 from tests.support.interop.java_programs import compiled
 from tests.support.interop.kafka_brokers import CORRAL, LIMIT_S, LOGGING
-from tests.support.interop.kafka_cluster import KafkaCluster
+from tests.support.interop.kafka_cluster import SHORT_SESSIONS, KafkaCluster
 from tests.support.interop.kafka_load import everything
 from tests.support.interop.peers import KAFKA_JARS, java
 from tests.support.waiting import wait_until
@@ -78,12 +78,12 @@ class Tools:
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaCluster]:
+def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaCluster]:
     # The controller would be quicker than the tool that elects leaders.
-    by_hand = {"auto_leader_rebalance_enable": "false"}
+    settings = {"auto_leader_rebalance_enable": "false", **getattr(request, "param", {})}
     with (
         Server(in_process=False) as zookeeper,
-        KafkaCluster(zookeeper.address, tmp_path_factory.mktemp("brokers"), [CORRAL] * 3, **by_hand) as cluster,
+        KafkaCluster(zookeeper.address, tmp_path_factory.mktemp("brokers"), [CORRAL] * 3, **settings) as cluster,
     ):
         yield cluster
 
@@ -95,6 +95,7 @@ def tools(cluster: KafkaCluster) -> Iterator[Tools]:
 
 
 @pytest.mark.soak  # CI kills brokers under Java's clients in test_coordinators.py.
+@pytest.mark.parametrize("cluster", [SHORT_SESSIONS], ids=["short sessions"], indirect=True)
 def test_system_test_programs_lose_nothing(cluster: KafkaCluster, tmp_path: Path) -> None:
     """A broker is killed and comes back while each of the programs runs: the one that it needs most."""
     cluster.create("input", PARTITIONS)

@@ -9,7 +9,7 @@ import pytest
 
 from corral.testing import Server
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, LIMIT_S
-from tests.support.interop.kafka_cluster import KafkaCluster
+from tests.support.interop.kafka_cluster import SHORT_SESSIONS, KafkaCluster
 from tests.support.interop.kafka_load import Copying, Writing, everything
 from tests.support.waiting import wait_until
 
@@ -43,9 +43,10 @@ def values_of(partitions: dict[int, list[tuple[int, int]]]) -> dict[int, list[in
 )
 def test_cluster_moves_from_one_kind_to_the_other_and_back(tmp_path: Path, steps) -> None:
     """Brokers are replaced by the other kind, after a clean stop or a crash. Clients notice nothing."""
+    timeouts = SHORT_SESSIONS if steps is EVERY_BROKER else {}
     with (
         Server(in_process=False) as zookeeper,
-        KafkaCluster(zookeeper.address, tmp_path, [APACHE, CORRAL, CORRAL]) as cluster,
+        KafkaCluster(zookeeper.address, tmp_path, [APACHE, CORRAL, CORRAL], **timeouts) as cluster,
     ):
         cluster.create("records", PARTITIONS)
         cluster.create("copies", PARTITIONS)

@@ -96,6 +96,7 @@ def broker(
         "sasl_oauthbearer_jwks_endpoint_url": f"{tokens.url}/keys",
         "sasl_oauthbearer_expected_audience": AUDIENCE,
         "sasl_oauthbearer_expected_issuer": ISSUER,
+        "sasl_oauthbearer_clock_skew_seconds": 300,
     }
     with Server() as zookeeper:
         one = KafkaBroker(request.param, zookeeper.address, directory, **settings)
@@ -123,7 +124,7 @@ def test_answers(broker: KafkaBroker) -> None:
     now = int(time.time())
     every = {
         **TOKENS,
-        "expired": token(exp=now - 60),
+        "expired": token(exp=now - 360, iat=now - 400),
         "nearly expired": token(exp=now - 5, iat=now - 60),
         "earlier than issued": token(exp=now + 5, iat=now + 10),
         "no audience": token(aud=None),
@@ -132,7 +133,7 @@ def test_answers(broker: KafkaBroker) -> None:
         "not yet": token(nbf=now + 600),
     }
     refused = (58, '{"status":"invalid_token"}', False)
-    # The clocks may differ by half a minute, but a login does not last longer than its token.
+    # The clocks may differ by five minutes, but a login does not last longer than its token.
     admitted = {"alice": (0, "", True), "ec": (0, "", True), "nearly expired": (0, "", False)}
     found = {name: asyncio.run(raw_answers(broker.address, text)) for name, text in every.items()}
     assert found == {**dict.fromkeys(every, refused), **admitted}

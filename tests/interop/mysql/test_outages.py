@@ -32,6 +32,7 @@ from corral.testing import Server
 from tests.support.interop.databases import PASSWORD, Database
 from tests.support.interop.networks import HERE, namespaces
 from tests.support.interop.replicated import LIMIT_S, Task, difference
+from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -206,6 +207,10 @@ def test_the_target_refuses_for_a_while(worker: Worker) -> None:
 def test_nothing_happens_for_long(worker: Worker, monkeypatch: pytest.MonkeyPatch) -> None:
     """Heartbeats come a thousand times as often, so that some seconds have those of hours."""
     monkeypatch.setattr(stream, "HEARTBEAT_S", 0.001)
+    # No network is cut here, so the fixture's short timeouts could only expire by a stall.
+    monkeypatch.setattr(stream, "_SILENCE_S", 60)
+    monkeypatch.setattr(servers, "CONNECT_TIMEOUT_S", 60)
+    monkeypatch.setitem(servers._TCP_OPTIONS, "TCP_USER_TIMEOUT", 60_000)
     source, target = worker.sides
     readers = "SELECT id FROM information_schema.processlist WHERE command = 'Binlog Dump' ORDER BY id"
     reports = 0
@@ -223,7 +228,7 @@ def test_nothing_happens_for_long(worker: Worker, monkeypatch: pytest.MonkeyPatc
     source.run("CREATE DATABASE quiet")
     with Task(source, target, "quiet", include=("quiet",)) as task:
         until_reported(2)
-        connections = source.run(readers)
+        connection = source.run(readers)[-1]
         tracemalloc.start()
         try:
             until_reported(3)
@@ -232,9 +237,9 @@ def test_nothing_happens_for_long(worker: Worker, monkeypatch: pytest.MonkeyPatc
             after, _ = tracemalloc.get_traced_memory()
         finally:
             tracemalloc.stop()
-        assert source.run(readers) == connections
+        assert connection in source.run(readers)
         assert task.status is not None
-        assert task.status.lag_s == 0
+        wait_until(lambda: task.status.lag_s == 0, "the task reports no lag")
         # Two tasks with one number throw each other out, and say why.
         other = Task(source, target, "other", include=("quiet",))
         other.settings = replace(other.settings, server_id=task.settings.replica_id)

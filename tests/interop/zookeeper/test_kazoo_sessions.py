@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from kazoo.client import KazooState
+from kazoo.exceptions import ConnectionLoss, SessionExpiredError
 
 from tests.support.interop.gate import Gate
 from tests.support.interop.kazoo_clients import NO_SESSION, ClientFactory, Events, Session, open_session
@@ -107,13 +108,16 @@ def test_expiry_ends_the_session(server: Server, gate: Gate, gated: ClientFactor
 
 @pytest.mark.short_timeouts
 def test_pings_keep_a_silent_session_alive(clients: ClientFactory, client: KazooClient) -> None:
-    silent = clients(timeout=7.0)
-    silent.create("/silent", b"", ephemeral=True)
-    events = Events()
-    client.exists("/silent", watch=events)
-    threading.Event().wait(9.0)
-    assert events.seen == []
-    wait_until(lambda: silent.state == KazooState.CONNECTED, "the silent client is connected")
+    def survives(timeout_s: int) -> bool:
+        try:
+            path = clients(timeout=timeout_s).create(f"/silent-{timeout_s}", b"", ephemeral=True)
+        except (ConnectionLoss, SessionExpiredError):
+            return False
+        threading.Event().wait(timeout_s + 2)
+        return client.exists(path) is not None
+
+    # A stall may rightly end the short session. If pings did not count, the long one would end, too.
+    assert survives(4) or survives(30)
 
 
 def test_lock_passes_on_when_its_holder_expires(

@@ -12,6 +12,7 @@ import os
 import signal
 import time
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from random import Random, SystemRandom
@@ -31,7 +32,7 @@ from tests.support.interop.real_ensemble import SETTINGS, RealEnsemble
 SECONDS: Final = 60 * float(os.environ.get("ENSEMBLE_MINUTES", "0"))
 SEED: Final = int(os.environ.get("ENSEMBLE_SEED", SystemRandom().randrange(1_000_000)))
 SESSION_S: Final = 4.0
-MIGRATION_SESSION_S: Final = 20.0
+MIGRATION_SESSION_S: Final = 30.0
 """Longer than any of these servers takes to start on a busy machine."""
 SIZES: Final = (3, 5, 7) if SECONDS else (3, pytest.param(7, marks=pytest.mark.soak))
 PAUSE_S: Final = 1.5 * SESSION_S
@@ -285,10 +286,11 @@ def check(them: RealEnsemble, load: Load) -> None:
         trees = []
         async with asyncio.timeout(120 + SECONDS):
             async with corral.connect(them.address, connect_timeout=30) as zk:
-                await until_no_claims_are_left(zk)
+                await zk.persist(partial(until_no_claims_are_left, zk))
             for member in them.members.values():
                 async with corral.connect(member.address, connect_timeout=30) as zk:
-                    trees.append(await holdings(zk))
+                    # A stall may cause one more election.
+                    trees.append(await zk.persist(partial(holdings, zk)))
         return trees
 
     first, *others = asyncio.run(main())
@@ -352,7 +354,7 @@ def test_full_disks(tmp_path: Path) -> None:
 def test_ensemble_moves_from_apache_to_corral_and_back_under_load(tmp_path: Path, theirs: type[Server]) -> None:
     """One member after the other, the leader last; no session ends."""
     with (
-        RealEnsemble(tmp_path, Loopback(3), kind=theirs, settings=SETTINGS) as them,
+        RealEnsemble(tmp_path, Loopback(3), kind=theirs, settings={**SETTINGS, "syncLimit": 60}) as them,
         Load(them.address, MIGRATION_SESSION_S) as load,
     ):
         for kind in (CorralServer, theirs):

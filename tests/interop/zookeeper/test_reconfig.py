@@ -223,7 +223,10 @@ def test_either_kind_answers_the_same(tmp_path: Path) -> None:
     assert "Committed new configuration:" in printed[2]
 
 
-@pytest.mark.repeat_once("a leader of Apache that leaves sometimes closes a connection before its watch event")
+@pytest.mark.repeat_once(
+    "a leader of Apache that leaves sometimes closes a connection before its watch event",
+    only="^AssertionError: with Apache",
+)
 def test_clients_see_the_same_when_members_change(tmp_path: Path) -> None:
     async def main(layout: str) -> list[dict[str, str]]:
         settings = {"skipACL": "no", "DigestAuthenticationProvider.superDigest": SUPER_DIGEST}
@@ -232,10 +235,13 @@ def test_clients_see_the_same_when_members_change(tmp_path: Path) -> None:
             return await what_clients_see(them)
 
     seen = asyncio.run(main("CCC"))
-    assert seen == asyncio.run(main("AAA"))
     # A member that has left goes on serving its clients; one with another role sends them away.
     assert seen[0] == dict.fromkeys(("leader", "follower", "third"), "event 3, 2 voters, written: 0")
     assert seen[1]["follower"] == "event 3, disconnected"
+    try:
+        assert seen == asyncio.run(main("AAA"))
+    except Exception as error:
+        raise AssertionError(f"with Apache's servers: {error!r}") from error
 
 
 def test_reconfig_is_off_by_default(tmp_path: Path) -> None:

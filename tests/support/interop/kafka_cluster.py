@@ -28,10 +28,9 @@ REPLICATED: Final = {
     "offsets.topic.replication.factor": 3,
     "transaction.state.log.replication.factor": 3,
     "transaction.state.log.min.isr": 2,
-    # A broker that is killed must be missed soon, but not one on a busy machine that stands still for some seconds.
-    "replica.lag.time.max.ms": 10_000,
-    "zookeeper.session.timeout.ms": 10_000,
 }
+SHORT_SESSIONS: Final = {"replica_lag_time_max_ms": 10_000, "zookeeper_session_timeout_ms": 10_000}
+"""For a test that waits until a killed broker is given up. It must tolerate that a stall has the same effect."""
 
 
 class KafkaCluster:

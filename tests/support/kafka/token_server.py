@@ -33,7 +33,7 @@ def public_key(name: str) -> dict[str, Any]:
 def token(user: str = "alice", key: str = "one", *, signer: str | None = None, **claims: Any) -> str:
     """A token that is valid, unless ``claims`` say otherwise. A claim with the value None is left out."""
     now = int(time.time())
-    every = {"sub": user, "iat": now, "exp": now + 3600, "aud": AUDIENCE, "iss": ISSUER, "scope": "kafka", **claims}
+    every = {"sub": user, "iat": now, "exp": now + 86_400, "aud": AUDIENCE, "iss": ISSUER, "scope": "kafka", **claims}
     used = {name: value for name, value in every.items() if value is not None}
     algorithm = "ES256" if key.startswith("ec") else "RS256"
     return jwt.encode(used, signing_key(signer or key), algorithm, headers={"kid": key})
@@ -42,7 +42,7 @@ def token(user: str = "alice", key: str = "one", *, signer: str | None = None, *
 def unsecured_token(user: str = "alice", **claims: Any) -> str:
     """A token without a signature."""
     now = int(time.time())
-    parts = ({"alg": "none"}, {"sub": user, "iat": now, "exp": now + 3600, **claims})
+    parts = ({"alg": "none"}, {"sub": user, "iat": now, "exp": now + 86_400, **claims})
     return ".".join([*(base64.urlsafe_b64encode(json.dumps(each).encode()).decode().rstrip("=") for each in parts), ""])
 
 

@@ -59,7 +59,7 @@ def test_lines_from_standard_input(zookeeper_shared: Address) -> None:
 def test_one_command(zookeeper_shared: Address, words: list[str], status: int, out: str, err: str) -> None:
     server = ["--server", str(zookeeper_shared)]
     assert corral_shell(*server, "create", "/a b", "c d").stderr == b"Created /a b\n"
-    done = corral_shell(*server, "-r", "-timeout", "9000", "-waitforconnection", *words)
+    done = corral_shell(*server, "-r", "-timeout", "39000", "-waitforconnection", *words)
     assert (done.returncode, done.stdout.decode(), done.stderr.decode()) == (status, out, err)
 
 

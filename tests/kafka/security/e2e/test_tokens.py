@@ -65,8 +65,7 @@ def test_signed_tokens(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None
     cases = {
         token(): "User:alice",
         token("zoë", "ec", aud=["other", AUDIENCE], scope=["a", "b"]): "User:zoë",
-        token(exp=now - 10, iat=now - 20): "User:alice",
-        token(exp=now - 60): "invalid_token",
+        token(exp=now - 360, iat=now - 400): "invalid_token",
         token(exp=None): "invalid_token",
         token(iat=None): "invalid_token",
         token(nbf=now + 600): "invalid_token",
@@ -85,6 +84,7 @@ def test_signed_tokens(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None
         settings = {
             "sasl_oauthbearer_jwks_endpoint_url": url,
             "sasl_oauthbearer_jwks_endpoint_retry_backoff_max_ms": 1,
+            "sasl_oauthbearer_clock_skew_seconds": 300,
             "sasl_oauthbearer_expected_audience": AUDIENCE,
             "sasl_oauthbearer_expected_issuer": ISSUER,
         }
@@ -92,7 +92,11 @@ def test_signed_tokens(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None
             assert {text: await user_of(services, text) for text in cases} == cases
             async with await KafkaConnection.open(services) as client:
                 lifetime_ms = (await log_in(client, token(exp=now + 1000))).session_lifetime_ms
-                assert 900_000 < lifetime_ms <= 1_000_000
+                assert 700_000 < lifetime_ms <= 1_000_000
+            async with await KafkaConnection.open(services) as client:
+                # The clock skew admits it, but the session is too short for a request.
+                response = await log_in(client, token(exp=now - 10, iat=now - 20))
+                assert (response.error_code, response.session_lifetime_ms) == (0, 1)
             # A new key is found when the first token names it.
             server.keys.append(public_key("two"))
             while await user_of(services, token(key="two")) != "User:alice":
@@ -125,6 +129,7 @@ def test_keys_in_a_file(tmp_path: Path) -> None:
     run(test())
 
 
+@pytest.mark.virtual_time
 def test_unsecured_tokens(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     module = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required"
     options = f'{module} unsecuredValidatorRequiredScope="kafka";'

@@ -129,7 +129,7 @@ async def test_connection_that_takes_nothing_any_more_ends() -> None:
     """Or what is said after a network has healed would wait for the system's next attempt, minutes later."""
     async with asyncio.timeout(PATIENCE_S):
         ensemble = ensemble_on_free_ports(2)
-        electors = [Elector(sid, ensemble, hello_timeout_s=3) for sid in (1, 2)]
+        electors = [Elector(sid, ensemble, hello_timeout_s=33) for sid in (1, 2)]
         for each in electors:
             await each.start()
         await asyncio.gather(*[each.elect(0, 0) for each in electors])
@@ -139,7 +139,7 @@ async def test_connection_that_takes_nothing_any_more_ends() -> None:
         limits = [each.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) for each in connections]
         for each in electors:
             await each.close()
-        assert limits == [3000, 3000]
+        assert limits == [33_000, 33_000]
 
 
 async def test_desertion_is_remembered_until_the_next_election() -> None:

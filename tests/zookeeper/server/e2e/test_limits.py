@@ -157,7 +157,8 @@ def test_connection_without_a_session_is_closed_in_time() -> None:
 
 def test_answer_to_a_word_that_is_never_read_is_given_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("corral.zookeeper.server.network.connections._FAREWELL_LIMIT_MS", 300)
-    with running(tmp_path) as server, Client(server.port) as client:
+    clock = ManualClock()
+    with running(tmp_path, clock=clock) as server, Client(server.port) as client:
         # An answer of some MB: watches of many paths.
         for number in range(100):
             path = b"/%d%s" % (number, b"x" * 100_000)
@@ -167,6 +168,7 @@ def test_answer_to_a_word_that_is_never_read_is_given_up(tmp_path: Path, monkeyp
             wait_until(
                 lambda: server.call(lambda each: len(each.connections._closing)) == 1, "the answer is on its way"
             )
+            clock.now_ms += 301
             wait_until(lambda: server.call(lambda each: len(each.connections)) == 1, "the connection is cut off")
         client.ping()
 

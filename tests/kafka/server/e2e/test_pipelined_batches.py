@@ -68,15 +68,23 @@ async def test_the_oldest_refusal_is_forgotten(tmp_path: Path, monkeypatch: pyte
 
 @pytest.mark.real_time
 @pytest.mark.slow
-async def test_librdkafka_loses_no_record(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("has_first", [False, True])
+async def test_librdkafka_writes_each_record_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_first: bool
+) -> None:
+    """``has_first``: the log has the first refused batch, as if the previous leader had replicated it."""
     values = [b"%d" % number for number in range(5)]
     async with running_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
         await client.create_topic("t")
         replicas, finish = services.broker.replicas, Produce._finish
 
         def finish_and_lead(request: Produce) -> None:
+            partition = replicas.find("t", 0)
+            if has_first and not partition.log.end_offset:
+                partition.log.append_as_follower(bytes(request._request.partitions[0].batch), now_ms=0)
+            else:
+                replicas.end_resignation(partition)
             finish(request)
-            replicas.end_resignation(replicas.find("t", 0))
 
         replicas.resign(replicas.find("t", 0))
         monkeypatch.setattr(Produce, "_finish", finish_and_lead)
@@ -86,5 +94,6 @@ async def test_librdkafka_loses_no_record(tmp_path: Path, monkeypatch: pytest.Mo
         for value in values:
             producer.produce("t", value, on_delivery=lambda error, _: errors.append(error))
         await asyncio.to_thread(producer.flush, LIMIT_S)
+        del producer  # It would go on looking for the broker.
         assert errors == [None] * len(values)
         assert values_of(await client.fetch("t")) == list(enumerate(values))

@@ -28,6 +28,7 @@ METRICS = {
     "cpu_us": Metric("CPU per record, µs"),
     "busiest_us": Metric("busiest thread's CPU per record, µs"),
     "loop_percent": Metric("the event loop's share of the CPU, %"),
+    "busy_cores": Metric("cores that the broker keeps busy", higher_is_better=True),
     "gain_8": Metric("prediction: rate on 8 cores over that on one", higher_is_better=True),
     "gain_16": Metric("prediction: rate on 16 cores over that on one", higher_is_better=True),
     "generator_percent": Metric("the generator's CPU, % of the broker's"),

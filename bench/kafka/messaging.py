@@ -141,6 +141,8 @@ class Runner:
         if cluster.count_offsets(topic) != run["records"]:
             raise BenchError(f"{cluster.side.name}, {workload.title}: not every record arrived exactly once: {run}")
         figures = {"records_s": run["records"] / run["seconds"], "cpu_us": run["cpu_s"] * 1e6 / run["records"]}
+        # The rate also depends on the CPU per record, which differs with and without threads: see bench/README.md.
+        figures["busy_cores"] = run["cpu_s"] / run["seconds"]
         if not cluster.side.is_jvm:
             figures["generator_percent"] = 100 * run["own_cpu_s"] / run["cpu_s"]
         return figures | threads.figures(run["records"])

@@ -9,10 +9,14 @@ enum { LAST_TURNS = (4 << 20) / TURN_BYTES }; /* `_TURN_BYTES` in `output.py` */
 /* OpenSSL frees its state when the process exits, also if nobody has stopped the broker. Its handler is older than
  * ours, and so it runs later. */
 static pthread_rwlock_t exit_lock = PTHREAD_RWLOCK_INITIALIZER;
-static pid_t exit_lock_owner;
 
-static void halt_threads(void) {
-    if (exit_lock_owner == getpid()) pthread_rwlock_wrlock(&exit_lock);
+static void halt_threads(void) { pthread_rwlock_wrlock(&exit_lock); }
+
+/* The child of a fork lacks the threads that hold the lock, and may start its own. */
+static void renew_exit_lock(void) { exit_lock = (pthread_rwlock_t)PTHREAD_RWLOCK_INITIALIZER; }
+
+static void prepare_exit(void) {
+    if (!pthread_atfork(NULL, NULL, renew_exit_lock)) atexit(halt_threads);
 }
 
 static void close_duplicate(Transfer *transfer) {
@@ -74,7 +78,8 @@ static void *work(void *argument) {
 }
 
 bool start_network_thread(NetworkThread *thread) {
-    if (!exit_lock_owner && !atexit(halt_threads)) exit_lock_owner = getpid();
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    pthread_once(&once, prepare_exit);
     if (!open_pipe(&thread->wake)) return false;
     if (start_thread(&thread->thread, "corral-network", work, thread)) return true;
     close_pipe(thread->wake);

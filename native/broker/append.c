@@ -3,6 +3,7 @@
 #include <string.h>
 
 #include "broker/batch_validation.h"
+#include "broker/prefetch.h"
 #include "broker/producer_state.h"
 #include "records/records.h"
 #include "broker/segment.h"
@@ -120,6 +121,8 @@ static bool has_right_timestamp(const RecordBatch *batch) {
 static Outcome check_replicated(PyObject *log, PyObject *segment, uint8_t *at, uint8_t *end) {
     SegmentPlan plan;
     if (!takes_plain_appends(log) || !plan_segment(segment, &plan)) return DECLINED;
+    Outcome outcome = save_full_indexes(log, segment);
+    if (outcome != HANDLED) return outcome;
     int64_t next_offset = int_in(log, in_log.end_offset);
     for (RecordBatch batch; at < end; at += batch.size) {
         if (!read_batch(at, end - at, &batch)) return DECLINED;
@@ -212,11 +215,27 @@ static void write_planned(void *group, int index) {
     if (append->is_of_leader && !append->is_written) memcpy(batch->data, sent_header, BATCH_HEADER_BYTES);
 }
 
+/* The writes have pushed the logs out of the processor's cache, or the event loop has woken up on another core. */
+static void prefetch_again(const AppendGroup *group, int first) {
+    PyObject *partitions[PREFETCHED_MAX];
+    const PlannedAppend *appends = &group->appends[first];
+    int count = Py_MIN(PREFETCHED_MAX, group->count - first);
+    for (int i = 0; i < count; i++) {
+        partitions[i] = appends[i].partition;
+        __builtin_prefetch(appends[i].batch.data);
+        __builtin_prefetch(appends[i].batch.data + BATCH_HEADER_BYTES - 1);
+    }
+    prefetch_for_append(partitions, count, (int64_t)get64(appends->batch.data + BATCH_PRODUCER_ID_AT));
+    prefetch_indexes(partitions, count);
+}
+
 int append_group(AppendGroup *group, PyObject *threads) {
     int64_t bytes = 0;
     for (int i = 0; i < group->count; i++) bytes += group->appends[i].batch.size;
     run_appends((DataThreads *)threads, &(Job){write_planned, NULL, group, group->count}, bytes);
-    for (PlannedAppend *append = group->appends; append < group->appends + group->count; append++) {
+    for (int i = 0; i < group->count; i++) {
+        if (i % PREFETCHED_MAX == 0) prefetch_again(group, i);
+        const PlannedAppend *append = &group->appends[i];
         if (!append->is_written) continue;
         PyObject *log = SLOT(append->partition, in_partition.log);
         if (note_batches(log, append->batch.data, append->batch.data + append->batch.size) < 0) return -1;

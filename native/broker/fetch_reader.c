@@ -101,8 +101,15 @@ static Outcome read_records_until(Reading *reading, PyObject *log, PyObject *wan
         *records = Py_NewRef(broker.nothing);
         return HANDLED;
     }
-    int64_t bytes_max = Py_MIN(int_in(reading->reader, in_fetch_reader.left), int_field(wanted, WANTED_BYTES_MAX));
-    return read_tail(log, FIELD(wanted, WANTED_OFFSET), bytes_max, upper_offset, records);
+    int64_t size = int_in(reading->reader, in_fetch_reader.size);
+    ReadLimits limits = {
+        .max_bytes = Py_MIN(int_in(reading->reader, in_fetch_reader.left), int_field(wanted, WANTED_BYTES_MAX)),
+        .upper_offset = upper_offset,
+        .at_least_one = !size,
+        /* They count towards `min_bytes`: see `FetchReader._count_unread`. */
+        .may_leave_records = Py_MAX(size, 1) >= int_in(reading->reader, in_fetch_reader.needed),
+    };
+    return continue_reading(log, FIELD(wanted, WANTED_OFFSET), limits, records);
 }
 
 /* Takes the references to `aborted` and `records`. */

@@ -55,6 +55,10 @@ void prefetch_logs(PyObject **partitions, int count) {
     }
 }
 
+static void load_index_size(PyObject *index) {
+    load_all((PyObject *[]){SLOT(index, in_index.count), SLOT(index, in_index.saved), SLOT(index, in_index.recent)}, 3);
+}
+
 static void load_active_segments(PyObject **partitions, int count) {
     EACH(partition, partitions, count) load_lines(active_segment(log_of(partition)));
     EACH(partition, partitions, count) {
@@ -69,6 +73,10 @@ static void load_active_segments(PyObject **partitions, int count) {
         load_entries(SLOT(segment, in_segment.read_ends));
         load_items(SLOT(segment, in_segment.largest));
         if (SLOT(segment, in_segment.file) != Py_None) load_slots(SLOT(segment, in_segment.file));
+    }
+    EACH(partition, partitions, count) {
+        load_index_size(SLOT(active_segment(log_of(partition)), in_segment.offset_index));
+        load_index_size(SLOT(active_segment(log_of(partition)), in_segment.time_index));
     }
 }
 
@@ -100,6 +108,18 @@ void prefetch_for_append(PyObject **partitions, int count, int64_t producer_id) 
     PyObject *id = producer_id >= 0 ? INT(producer_id) : NULL;
     if (id) load_producers(partitions, count, id);
     Py_XDECREF(id);
+}
+
+static void load_next_entry(PyObject *index) {
+    PyObject *recent = SLOT(index, in_index.recent);
+    load(PyByteArray_AS_STRING(recent) + PyByteArray_GET_SIZE(recent));
+}
+
+void prefetch_indexes(PyObject **partitions, int count) {
+    EACH(partition, partitions, count) {
+        load_next_entry(SLOT(active_segment(log_of(partition)), in_segment.offset_index));
+        load_next_entry(SLOT(active_segment(log_of(partition)), in_segment.time_index));
+    }
 }
 
 void prefetch_positions(PyObject **positions, int count) {

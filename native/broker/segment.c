@@ -1,6 +1,7 @@
 #include "broker/segment.h"
 
 #include "common/cold_reads.h"
+#include "records/scan.h"
 
 #include <string.h>
 #include <unistd.h>
@@ -9,6 +10,7 @@ enum {
     OFFSET_ENTRY_BYTES = 8,
     TIME_ENTRY_BYTES = 12,
     READ_ENDS_MAX = 8,
+    NEAR_BYTES = 32 << 10,
     TAIL_BYTES = 4 << 10,
     LONG_WRITE_BYTES = 64 << 10,
 };
@@ -19,17 +21,30 @@ enum { TIMESTAMP, OFFSET };
 /* `OpenFiles.used`. Once for each index entry is often enough to keep a busy file open. */
 static int mark_used(PyObject *segment) {
     PyObject *files = SLOT(segment, in_segment.files);
-    if (SLOT(files, in_files.newest) == segment) return 0;
+    if (!is_set(files, in_files.has_evicted) || SLOT(files, in_files.newest) == segment) return 0;
     if (drop_result(PyObject_CallMethodOneArg(SLOT(files, in_files.segments), names.move_to_end, segment)) < 0)
         return -1;
     return set_slot(files, in_files.newest, Py_NewRef(segment));
 }
 
+/* Whether `IndexFile.last` need not read the file. */
+static bool knows_last_entry(PyObject *index) {
+    return PyByteArray_GET_SIZE(SLOT(index, in_index.recent)) || SLOT(index, in_index.last) != Py_None ||
+           !int_in(index, in_index.count);
+}
+
+/* Of a time index that knows its last entry; -1 if it is empty. */
+static int64_t last_timestamp(PyObject *index) {
+    PyObject *recent = SLOT(index, in_index.recent), *last = SLOT(index, in_index.last);
+    Py_ssize_t size = PyByteArray_GET_SIZE(recent);
+    if (size) return (int64_t)get64((uint8_t *)PyByteArray_AS_STRING(recent) + size - TIME_ENTRY_BYTES);
+    return last == Py_None ? -1 : int_field(last, TIMESTAMP);
+}
+
 bool plan_segment(PyObject *segment, SegmentPlan *plan) {
-    PyObject *time_index = SLOT(segment, in_segment.time_index);
     *plan = (SegmentPlan){int_in(segment, in_segment.size), int_in(segment, in_segment.unindexed_bytes), 0};
     return plan->size && SLOT(segment, in_segment.file) != Py_None && SLOT(segment, in_segment.largest) != Py_None &&
-           (SLOT(time_index, in_index.last) != Py_None || !int_in(time_index, in_index.count));
+           knows_last_entry(SLOT(segment, in_segment.time_index));
 }
 
 static bool keeps_in_memory(PyObject *index, int64_t new_entries) {
@@ -168,17 +183,17 @@ static int append_entry(PyObject *index, Py_ssize_t entry_bytes, int64_t first, 
     else
         put32(entry, (uint32_t)first);
     put32(entry + entry_bytes - 4, (uint32_t)second);
-    if (add_to(index, in_index.count, 1) < 0) return -1;
-    return set_slot(index, in_index.last, untracked(TUPLE(INT(first), INT(second))));
+    set_slot(index, in_index.last, Py_NewRef(Py_None)); /* Python decodes it when it needs it. */
+    return add_to(index, in_index.count, 1);
 }
 
 /* `Segment.add_index_entries` */
 static int add_index_entries(PyObject *segment, int64_t last_offset, int64_t position) {
     PyObject *time_index = SLOT(segment, in_segment.time_index), *largest = SLOT(segment, in_segment.largest);
     int64_t base_offset = int_in(segment, in_segment.base_offset), timestamp = int_field(largest, TIMESTAMP);
-    PyObject *offset_index = SLOT(segment, in_segment.offset_index), *last = SLOT(time_index, in_index.last);
+    PyObject *offset_index = SLOT(segment, in_segment.offset_index);
     if (append_entry(offset_index, OFFSET_ENTRY_BYTES, last_offset - base_offset, position) < 0) return -1;
-    if (timestamp <= (last == Py_None ? -1 : int_field(last, TIMESTAMP))) return 0;
+    if (timestamp <= last_timestamp(time_index)) return 0;
     return append_entry(time_index, TIME_ENTRY_BYTES, timestamp, int_field(largest, OFFSET) - base_offset);
 }
 
@@ -207,15 +222,74 @@ int remember_position(PyObject *segment, PyObject *offset, PyObject *position) {
     return PyDict_DelItem(ends, oldest);
 }
 
-Outcome read_tail(PyObject *log, PyObject *offset, int64_t max_bytes, int64_t upper_offset, PyObject **slice) {
+/* The last position up to `limit` in some entries of an offset index; -1 if there is none. */
+static int64_t last_position_until(const char *entries, Py_ssize_t size, int64_t limit) {
+    int64_t found = -1;
+    for (Py_ssize_t low = 0, high = size / OFFSET_ENTRY_BYTES; low < high;) {
+        Py_ssize_t middle = (low + high) / 2;
+        int64_t position = (int32_t)get32((const uint8_t *)entries + middle * OFFSET_ENTRY_BYTES + 4);
+        if (position <= limit) {
+            found = position;
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return found;
+}
+
+/* The last indexed position up to `limit`, or 0; see `IndexFile.count_until`. -1 if the index file has to be read. */
+static int64_t find_indexed_position(PyObject *index, int64_t limit) {
+    PyObject *recent = SLOT(index, in_index.recent), *block = SLOT(index, in_index.block);
+    int64_t position = last_position_until(PyByteArray_AS_STRING(recent), PyByteArray_GET_SIZE(recent), limit);
+    if (position >= 0) return position;
+    if (PyByteArray_GET_SIZE(recent) == int_in(index, in_index.count) * OFFSET_ENTRY_BYTES) return 0;
+    const char *entries = PyBytes_AS_STRING(block);
+    Py_ssize_t size = PyBytes_GET_SIZE(block);
+    return limit < last_position_until(entries, size, INT64_MAX) ? last_position_until(entries, size, limit) : -1;
+}
+
+/* Not even the first batch fits. */
+static Outcome read_nothing(ReadLimits limits, PyObject **slice) {
+    if (limits.at_least_one || !limits.may_leave_records) return DECLINED;
+    *slice = Py_NewRef(broker.nothing);
+    return HANDLED;
+}
+
+/* `Segments.read` of the batches from `start` on, which have more than `max_bytes`. */
+static Outcome read_part(PyObject *segment, int64_t offset, int64_t start, ReadLimits limits, PyObject **slice) {
+    if (!limits.may_leave_records) return DECLINED;
+    PyObject *file = SLOT(segment, in_segment.file);
+    int descriptor = (int)int_in(file, in_file.descriptor);
+    int64_t size = int_in(segment, in_segment.size), limit = start + limits.max_bytes;
+    FoundBatch first, next;
+    if (!find_batch(descriptor, start, size, offset, size, &first) || !first.size || first.position != start)
+        return DECLINED;
+    if (first.size > limits.max_bytes) return read_nothing(limits, slice);
+    int64_t near =
+        limits.max_bytes > NEAR_BYTES ? find_indexed_position(SLOT(segment, in_segment.offset_index), limit) : 0;
+    if (near < 0 || !find_batch(descriptor, Py_MAX(near, start), size, INT64_MAX, limit, &next) || !next.size)
+        return DECLINED;
+    if (next.first_offset > limits.upper_offset) return DECLINED;
+    *slice = NAMED_TUPLE(broker.slice, Py_NewRef(file), INT(start), INT(next.position - start), INT(next.first_offset));
+    PyObject *end = *slice ? INT(next.position) : NULL;
+    if (!end || remember_position(segment, FIELD(*slice, SLICE_END_OFFSET), end) < 0) Py_CLEAR(*slice);
+    Py_XDECREF(end);
+    return *slice ? HANDLED : RAISED;
+}
+
+Outcome continue_reading(PyObject *log, PyObject *offset, ReadLimits limits, PyObject **slice) {
+    if (limits.max_bytes <= 0) return read_nothing(limits, slice);
     PyObject *segment = active_segment(log);
     PyObject *file = SLOT(segment, in_segment.file), *ends = SLOT(segment, in_segment.read_ends);
-    bool is_to_end = upper_offset >= int_in(log, in_log.end_offset);
+    bool is_to_end = limits.upper_offset >= int_in(log, in_log.end_offset);
     PyObject *start = PyDict_GetItemWithError(ends, offset);
-    PyObject *end = !start ? NULL : is_to_end ? SLOT(segment, in_segment.size) : look_up(ends, INT(upper_offset));
-    if (!end) return PyErr_Occurred() ? RAISED : DECLINED;
-    int64_t size = int_of(end) - int_of(start);
-    if (file == Py_None || size <= 0 || size > max_bytes) return DECLINED;
+    if (!start || file == Py_None) return PyErr_Occurred() ? RAISED : DECLINED;
+    PyObject *end = is_to_end ? SLOT(segment, in_segment.size) : look_up(ends, INT(limits.upper_offset));
+    if (!end && PyErr_Occurred()) return RAISED;
+    int64_t size = (end ? int_of(end) : int_in(segment, in_segment.size)) - int_of(start);
+    if (size > limits.max_bytes) return read_part(segment, int_of(offset), int_of(start), limits, slice);
+    if (!end || size <= 0) return DECLINED;
     if (!(*slice = NAMED_TUPLE(broker.slice, Py_NewRef(file), Py_NewRef(start), INT(size), Py_NewRef(Py_None))))
         return RAISED;
     if (is_to_end && remember_position(segment, SLOT(segment, in_segment.next_offset), end) < 0) {

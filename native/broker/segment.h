@@ -43,8 +43,14 @@ int note_in_segment(PyObject *log, PyObject *segment, const RecordBatch *batch);
 /* `Segment.was_read`: the batch with an offset begins at a position. Returns -1 with an exception. */
 int remember_position(PyObject *segment, PyObject *offset, PyObject *position);
 
-/* `PartitionLog.read` of records that exist, for a reader that continues where a recent read has ended and gets all of
- * them. It needs no index and no system call. `*slice` is a new reference. */
-Outcome read_tail(PyObject *log, PyObject *offset, int64_t max_bytes, int64_t upper_offset, PyObject **slice);
+typedef struct {
+    int64_t max_bytes, upper_offset;
+    bool at_least_one;      /* The first batch is wanted even if it is too large. Then Python reads it. */
+    bool may_leave_records; /* False if Python has to count the records that do not fit. */
+} ReadLimits;
+
+/* `PartitionLog.read` of records that exist, for a reader that continues where a recent read has ended. If all of them
+ * fit, it needs no index and no system call. `*slice` is a new reference. */
+Outcome continue_reading(PyObject *log, PyObject *offset, ReadLimits limits, PyObject **slice);
 
 #endif

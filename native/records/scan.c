@@ -1,8 +1,35 @@
-/* Looks for a batch in a segment, from a position that an index gives: see `Segment.find`. */
+#include "records/scan.h"
+
 #include "common/cold_reads.h"
 #include "records/record_batch.h"
 
 enum { SCAN_BYTES = 4096 };
+
+bool find_batch(int descriptor, int64_t position, int64_t size, int64_t offset, int64_t limit, FoundBatch *found) {
+    uint8_t data[SCAN_BYTES];
+    int64_t start = position;
+    ssize_t held = 0;
+    while (position < size) {
+        if (position + BATCH_HEADER_BYTES > start + held) {
+            start = position;
+            held = read_cached(descriptor, data, sizeof data, position);
+            if (held < BATCH_HEADER_BYTES) return false;
+        }
+        const uint8_t *header = data + (position - start);
+        int64_t length = (int32_t)get32(header + 8), end = position + BATCH_LENGTH_END + length;
+        if (header[BATCH_MAGIC_AT] != BATCH_MAGIC || length < BATCH_HEADER_BYTES - BATCH_LENGTH_END || end > size)
+            return false;
+        int64_t first = (int64_t)get64(header);
+        if (first < 0 || first > INT64_MAX - INT32_MAX) return false;
+        if (first + (int32_t)get32(header + 23) >= offset || end > limit) {
+            *found = (FoundBatch){position, first, end - position};
+            return true;
+        }
+        position = end;
+    }
+    *found = (FoundBatch){0};
+    return true;
+}
 
 static PyObject *scan(PyObject *module, PyObject *const *args, Py_ssize_t count) {
     (void)module;
@@ -14,26 +41,10 @@ static PyObject *scan(PyObject *module, PyObject *const *args, Py_ssize_t count)
     int64_t position = PyLong_AsLongLong(args[1]), size = PyLong_AsLongLong(args[2]);
     int64_t offset = PyLong_AsLongLong(args[3]), limit = PyLong_AsLongLong(args[4]);
     if (PyErr_Occurred()) return NULL;
-    uint8_t data[SCAN_BYTES];
-    int64_t start = position;
-    ssize_t held = 0;
-    while (position < size) {
-        if (position + BATCH_HEADER_BYTES > start + held) {
-            start = position;
-            held = read_cached(descriptor, data, sizeof data, position);
-            if (held < BATCH_HEADER_BYTES) Py_RETURN_FALSE;
-        }
-        const uint8_t *header = data + (position - start);
-        int64_t length = (int32_t)get32(header + 8), end = position + BATCH_LENGTH_END + length;
-        if (header[BATCH_MAGIC_AT] != BATCH_MAGIC || length < BATCH_HEADER_BYTES - BATCH_LENGTH_END || end > size)
-            Py_RETURN_FALSE;
-        int64_t first = (int64_t)get64(header);
-        if (first < 0 || first > INT64_MAX - INT32_MAX) Py_RETURN_FALSE;
-        if (first + (int32_t)get32(header + 23) >= offset || end > limit)
-            return Py_BuildValue("LLL", (long long)position, (long long)first, (long long)(end - position));
-        position = end;
-    }
-    Py_RETURN_NONE;
+    FoundBatch found;
+    if (!find_batch(descriptor, position, size, offset, limit, &found)) Py_RETURN_FALSE;
+    if (!found.size) Py_RETURN_NONE;
+    return Py_BuildValue("LLL", (long long)found.position, (long long)found.first_offset, (long long)found.size);
 }
 
 static PyMethodDef methods[] = {

@@ -5,6 +5,7 @@
 #include "threads/thread.h"
 
 enum {
+    PARTITION_HEAD_BYTES = 8, /* before a batch: the index of its partition, and its length */
     BATCHES_MAX = 4 * PRODUCE_PARTITIONS_MAX,
     EXPANSION_MAX = 64, /* It bounds the work for each byte that a client sends. Beyond it, the usual budgets apply. */
 };
@@ -71,6 +72,14 @@ PyObject *wrap_inspections(Inspections *inspections) {
 Inspections *inspections_of(PyObject *connection) {
     PyObject *capsule = SLOT(connection, in_kafka_connection.inspections);
     return capsule != Py_None && PyCapsule_IsValid(capsule, CAPSULE) ? PyCapsule_GetPointer(capsule, CAPSULE) : NULL;
+}
+
+void prefetch_headers(const Inspections *inspections) {
+    for (int i = 0; inspections && i < inspections->count; i++) {
+        __builtin_prefetch(inspections->batches[i].data - PARTITION_HEAD_BYTES);
+        __builtin_prefetch(inspections->batches[i].data + BATCH_HEADER_BYTES - 1);
+        __builtin_prefetch(&inspections->batches[i].summary);
+    }
 }
 
 static int compare_address(const void *data, const void *inspection) {

@@ -38,6 +38,9 @@ PyObject *wrap_inspections(Inspections *inspections);
 /* Of the requests that a connection is handling; NULL if there are none. */
 Inspections *inspections_of(PyObject *connection);
 
+/* Another core has received the batches. Parsing would miss the cache at one after the other. It accepts NULL. */
+void prefetch_headers(const Inspections *inspections);
+
 /* NULL unless a thread has found this batch valid. `inspections` may be NULL. */
 const Summary *find_summary(const Inspections *inspections, const RecordBatch *batch);
 

@@ -95,6 +95,7 @@ static PyObject *result(Transfer *transfer) {
     Inspections *found = receiving->inspections;
     receiving->inspections = NULL;
     for (int i = 0; found && i < found->count; i++) transfer->threads->inspected_batches += found->batches[i].is_valid;
+    prefetch_headers(found);
     return Py_BuildValue("nN", receiving->end, wrap_inspections(found));
 }
 

@@ -283,7 +283,6 @@ def test_a_process_can_fork_and_exit_during_a_transfer() -> None:
 
 @pytest.mark.parametrize("is_writable", [True, False])
 def test_a_full_index_is_saved_as_in_python(tmp_path: Path, is_writable: bool) -> None:
-    """The sizes also pass each boundary of the checksum's lanes."""
     batches = [batch(random.Random(size).randbytes(size)) for size in range(4450, 4700)]
 
     def run(name: str) -> list[Any]:
@@ -308,3 +307,47 @@ def test_a_full_index_is_saved_as_in_python(tmp_path: Path, is_writable: bool) -
     assert threaded == run("loop") == expected
     if is_writable:
         assert threads.counts().appends == 2 * 249
+
+
+def test_a_follower_saves_a_full_index_as_in_python(tmp_path: Path) -> None:
+    def run(name: str) -> Any:
+        cluster, client = start(tmp_path / name, 1, 2)
+        with closing(cluster):
+            for number in range(200):
+                produce(client, *[batch(bytes(4500), timestamp=number)] * 2)
+                cluster.loop.run(50)
+            log = cluster.brokers[2].partition().log
+            indexes = log.active_segment.offset_index, log.active_segment.time_index
+            assert log.end_offset == 200
+            return [(index.path.read_bytes(), index.last) for index in indexes], state_of(log)
+
+    with in_threads() as threads:
+        threaded = run("threads")
+    with in_python():
+        expected = run("python")
+    assert threaded == run("loop") == expected
+    assert threads.counts().appends == 4 * 199
+
+
+def test_checksums_are_right_at_each_length() -> None:
+    """Up to two rounds of the three lanes. A wrong checksum would only make C leave the batch to Python."""
+    value = random.Random(0).randbytes(3200)
+    with eager_threads() as threads:
+        for first in range(4):
+            batches = [batch(value[:size]) for size in range(first, len(value), 4)]
+            frame = memoryview(bytearray(frame_of(request_of(*batches), 9)))
+            inspect(threads, frame, 0, len(frame))
+    assert threads.counts().validated_batches == len(value)
+
+
+def test_a_full_pool_keeps_the_file_of_a_busy_log_open(tmp_path: Path) -> None:
+    cluster, client = start(tmp_path, 1)
+    with closing(cluster):
+        busy, *others = (cluster.brokers[1].partition(index=index).log.active_segment for index in range(PARTITIONS))
+        busy.files.limit = 2
+        produce(client, *[batch(bytes(5000))] * PARTITIONS)
+        file = busy.file()
+        for segment in others:
+            segment.file()
+            produce(client, batch(bytes(5000)))
+        assert busy.file() is file

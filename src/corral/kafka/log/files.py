@@ -113,10 +113,12 @@ class OpenFiles:
     The pool takes at most a quarter of the process's descriptors, and shrinks when connections need the rest.
     """
 
-    __slots__ = ("_segments", "limit", "newest")
+    __slots__ = ("_segments", "has_evicted", "limit", "newest")
 
     def __init__(self, limit: int = 512) -> None:
         self.limit = limit
+        self.has_evicted: Shared[bool] = False
+        """Until the pool is full for the first time, appends in C save the work of keeping its order."""
         self.newest: Shared[_Holder | None] = None
         """The segment that was used last."""
         self._segments: Shared[OrderedDict[_Holder, None]] = OrderedDict()
@@ -132,6 +134,7 @@ class OpenFiles:
         if is_reserved(segment.file().descriptor):
             limit = min(limit, len(self._segments) // 2)
         while len(self._segments) > max(limit, 1):
+            self.has_evicted = True
             self._segments.popitem(last=False)[0].release()
 
     # Twin in C: mark_used in native/broker/segment.c

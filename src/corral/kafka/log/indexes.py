@@ -39,6 +39,7 @@ class IndexFile:
         "_filesystem",
         "_last",
         "_memory_entries",
+        "_path",
         "_recent",
         "_saved",
         "base_offset",
@@ -55,6 +56,8 @@ class IndexFile:
         self.directory = directory
         self.base_offset = base_offset
         self.suffix = ""
+        self._path: Path | None = None
+        """Kept while the index grows, because building it takes about as long as saving the entries."""
         self._filesystem = filesystem
         self.count: Shared[int]
         self.count, rest = divmod(size or 0, self.entry.size)
@@ -68,7 +71,7 @@ class IndexFile:
         spread = zlib.crc32(os.fsencode(directory.name + self.ending))
         self._memory_entries: Shared[int] = _MEMORY_ENTRIES + spread % (_MEMORY_ENTRIES // 2)
         self._last: Shared[tuple[int, int] | None] = None
-        self._block = b""
+        self._block: Shared[bytes] = b""
         """The piece of the file in which the last search has ended: a consumer's next search mostly ends there, too."""
         self._block_start = 0
         """The number of the first entry of the piece."""
@@ -78,7 +81,11 @@ class IndexFile:
 
     @property
     def path(self) -> Path:
-        return self.directory / (file_name(self.base_offset, self.ending) + self.suffix)
+        return self._path or self.directory / (file_name(self.base_offset, self.ending) + self.suffix)
+
+    def rename(self, directory: Path, suffix: str) -> None:
+        """Note that the file has another name now."""
+        self.directory, self.suffix, self._path = directory, suffix, None
 
     @property
     def has_file(self) -> bool:
@@ -110,6 +117,7 @@ class IndexFile:
     def save_if_full(self) -> None:
         """Make room in memory for the next entry."""
         if self.count - self._saved >= self._memory_entries:
+            self._path = self.path
             self.save()
             del self._recent[: -_MEMORY_ENTRIES // 2 * self.entry.size]
 
@@ -135,7 +143,10 @@ class IndexFile:
     def seal(self) -> None:
         """Write the new entries and keep none in memory."""
         self.save()
+        if self._recent:
+            self._last = self.last
         self._recent = bytearray()
+        self._path = None
 
     def truncate(self, count: int) -> None:
         """Keep the first ``count`` entries."""

@@ -422,7 +422,7 @@ class PartitionLog:
 
     # Reading
 
-    # Twin in C: read_tail in native/broker/segment.c
+    # Twin in C: continue_reading in native/broker/segment.c
     def read(self, offset: int, max_bytes: int, upper_offset: int, *, at_least_one: bool) -> Slice:
         """The batches from the one with ``offset`` on, below ``upper_offset``, at most ``max_bytes``.
 

@@ -194,8 +194,7 @@ class Segment:
     def rename(self, directory: Path, suffix: str) -> None:
         """Note that the files have other names now."""
         for index in (self.offset_index, self.time_index):
-            index.directory = directory
-            index.suffix = suffix
+            index.rename(directory, suffix)
         self.directory = directory
         self._suffix = suffix
 

@@ -46,3 +46,7 @@ def test_without_an_rng_there_is_no_jitter_and_no_pause_passes_the_deadline():
         now += pauses[-1]
     assert pauses == [1, 2, 4, 4, 2]
     assert backoff.next() == 0
+
+
+def test_the_default_first_pause_is_long_enough_for_a_timer() -> None:
+    assert [Backoff.up_to(longest).next() for longest in (1, 0.002)] == [0.25, 0.001]

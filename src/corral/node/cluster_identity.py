@@ -28,6 +28,7 @@ from corral.node.startup import OWN_VOLUME
 from corral.node.voters import voters_in
 from corral.system.disk.filesystem import replace_file
 from corral.system.errors import DiskError
+from corral.system.polling import loop_backoff
 
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping
@@ -75,6 +76,7 @@ async def join_cluster(quorum: QuorumClient, storage: NodeStorage, machine: Mach
     if storage.member is not None and not storage.member.has_kraft_metadata:
         await _wait_for_import(quorum)
     await finish_takeover(zookeeper, storage.takeover, has_partitions=storage.has_run, accepts_loss=accepts_loss)
+    backoff = loop_backoff(_RETRY_S)
     while True:
         with suppress(ConnectionLoss, SessionExpired, TransactionError):
             try:
@@ -87,7 +89,7 @@ async def join_cluster(quorum: QuorumClient, storage: NodeStorage, machine: Mach
                     proposed = storage.cluster_id or new_id(machine)
                     await _create_cluster(zookeeper, proposed, storage.member.record.znodes)
                     continue
-        await asyncio.sleep(_RETRY_S)
+        await asyncio.sleep(backoff.next())
     cluster_id = decode_cluster_id(stored.data)
     if storage.cluster_id not in (None, cluster_id):
         raise IdentityError(
@@ -109,6 +111,7 @@ async def join_cluster(quorum: QuorumClient, storage: NodeStorage, machine: Mach
 async def _wait_for_import(quorum: QuorumClient) -> None:
     """A controller on a new disk leaves the beginning of the cluster to those that have Apache's metadata."""
     is_expected = False
+    backoff = loop_backoff(_RETRY_S)
     while True:
         with suppress(ConnectionLoss, SessionExpired):
             if await quorum.zookeeper.exists(CLUSTER_ID) or not (is_expected or await quorum.expects_import()):
@@ -116,7 +119,7 @@ async def _wait_for_import(quorum: QuorumClient) -> None:
             if not is_expected:
                 log.info("takeover: waiting for a majority of the voters to import KRaft's metadata")
             is_expected = True
-        await asyncio.sleep(_RETRY_S)
+        await asyncio.sleep(backoff.next())
 
 
 def _fence_controller(node_id: int, voters: Container[int], directory: Path, machine: Machine) -> None:
@@ -140,6 +143,7 @@ def _fence(directory: Path, machine: Machine, *, is_fenced: bool = True) -> None
 async def _make_known(zookeeper: Client, broker_id: int, *, has_run: bool, has_joined: bool) -> None:
     """Raises IdentityError if the controllers have begun again with the same cluster id, as start scripts let them."""
     path = known_broker_path(broker_id)
+    backoff = loop_backoff(_RETRY_S)
     while True:
         with suppress(ConnectionLoss, SessionExpired):
             await zookeeper.sync(path)
@@ -154,7 +158,7 @@ async def _make_known(zookeeper: Client, broker_id: int, *, has_run: bool, has_j
             await zookeeper.ensure(path)
             await zookeeper.set(path, b"")
             return
-        await asyncio.sleep(_RETRY_S)
+        await asyncio.sleep(backoff.next())
 
 
 async def _create_cluster(zookeeper: Client, cluster_id: str, znodes: Mapping[str, str]) -> None:

@@ -13,6 +13,7 @@ from corral.kafka.server.quorum import QuorumError, QuorumState
 from corral.node.dialing import Dialer
 from corral.node.voters import server_line, voters_in
 from corral.system.net.preamble import RefusedError
+from corral.system.polling import loop_backoff
 from corral.system.repeated_warnings import RateLimitedLog
 
 if TYPE_CHECKING:
@@ -93,13 +94,15 @@ class QuorumClient:
     async def follow_voters(self) -> None:
         """Connect to the current voters too, because the bootstrap servers may leave the quorum."""
         changed = asyncio.Event()
+        backoff = loop_backoff(_RETRY_S)
         while True:
             changed.clear()
             try:
                 configuration = await self.zookeeper.get_config(watch=lambda _: changed.set())
             except (client.ConnectionLoss, client.SessionExpired):
-                await asyncio.sleep(_RETRY_S)
+                await asyncio.sleep(backoff.next())
                 continue
+            backoff.reset()
             voters = voters_in(configuration.data.decode())
             self._addresses = tuple(dict.fromkeys((*voters.values(), *self._configured)))
             self.zookeeper.use_servers(self._addresses)
@@ -107,6 +110,7 @@ class QuorumClient:
 
     async def register_voter(self, node: NodeSettings) -> None:
         """Publish this controller's address if it has changed. With auto-join, become a voter (KIP-853)."""
+        backoff = loop_backoff(_RETRY_S)
         while True:
             try:
                 leader = await self._leader()
@@ -115,7 +119,7 @@ class QuorumClient:
                     await self.add_voter(node.node_id, node.own_address)
             except QuorumError as error:
                 log.debug("controller %d is not registered yet: %s", node.node_id, error)
-                await asyncio.sleep(_RETRY_S)
+                await asyncio.sleep(backoff.next())
             else:
                 return
 

@@ -20,6 +20,7 @@ from corral.ops.processes.broker_services import make_services
 from corral.system.clock import Clock
 from corral.system.disk.filesystem import replace_file
 from corral.system.disk.lock import DirectoryLock
+from corral.system.polling import loop_backoff
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -75,11 +76,11 @@ async def recover_topics(
 async def _wait_until_stopped(zookeeper: client.Client, config: BrokerConfig) -> None:
     """A controller must not act on half of the result. A killed broker stays registered until its session expires."""
     await create_persistent_znodes(zookeeper)
-    deadline = asyncio.get_running_loop().time() + 1.5 * config.zookeeper.zookeeper_session_timeout_ms / 1000
+    backoff = loop_backoff(_POLL_S, timeout_s=1.5 * config.zookeeper.zookeeper_session_timeout_ms / 1000)
     while running := await zookeeper.get_children(BROKERS):
-        if asyncio.get_running_loop().time() > deadline:
+        if backoff.expired:
             raise RecoveryError(f"stop all brokers first; these are running: {', '.join(sorted(running))}")
-        await asyncio.sleep(_POLL_S)
+        await asyncio.sleep(backoff.next())
 
 
 async def _settle_identity(zookeeper: client.Client, config: BrokerConfig, *, is_new_cluster: bool) -> tuple[int, str]:

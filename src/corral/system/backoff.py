@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import math
 import time
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from random import Random
+
+_TIMER_RESOLUTION_S: Final = 0.001
 
 
 class Backoff:
@@ -33,6 +35,13 @@ class Backoff:
         self._clock = clock
         self._deadline = clock() + timeout_s
         self._pause = 0.0
+
+    @classmethod
+    def up_to(
+        cls, longest: float, *, timeout_s: float = math.inf, clock: Callable[[], float] = time.monotonic
+    ) -> Backoff:
+        """Pauses that begin at a quarter of ``longest``, for callers that need no particular first pause."""
+        return cls(max(longest / 4, _TIMER_RESOLUTION_S), longest, timeout_s=timeout_s, clock=clock)
 
     def __repr__(self) -> str:
         return f"<Backoff, the last was at most {self._pause:g} s>"

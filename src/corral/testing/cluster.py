@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, ClassVar, Final, Self
 from corral.kafka.metadata.internal_topics import OFFSETS, TRANSACTIONS
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.server.config import BrokerConfig
+from corral.system.backoff import Backoff
 from corral.testing.controlled import State
 from corral.testing.errors import ServerError
 from corral.testing.kafka import control as broker_control
@@ -210,12 +211,12 @@ class Cluster(Members[BrokerConfig]):
 
     def _expire_session(self, sid: int) -> None:
         if self._voters:
-            give_up_at = time.monotonic() + _QUORUM_S
-            while self._has_majority() and time.monotonic() < give_up_at:
+            backoff = Backoff.up_to(0.01, timeout_s=_QUORUM_S)
+            while self._has_majority() and not backoff.expired:
                 running = (self._members[n] for n in self._voters if self._members[n].state is State.RUNNING)
                 if any(voter.backend.call(node_program.expire_registration, sid) for voter in running):
                     return
-                time.sleep(0.01)
+                time.sleep(backoff.next())
         elif self.zookeeper.state is State.RUNNING:
             for session in self.zookeeper.sessions():
                 if f"{_REGISTRATIONS}/{sid}" in session.ephemerals:

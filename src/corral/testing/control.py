@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from corral.jute.ops import OpCode
 from corral.jute.paths import RESERVED
 from corral.jute.primitives import hex64
+from corral.system.polling import loop_backoff
 from corral.testing.errors import ServerError, SessionNotFoundError
 from corral.zookeeper.server.authentication import SUPER
 from corral.zookeeper.server.server import Server
@@ -144,7 +145,8 @@ def _serving(program: Server | Peer) -> Server:
 
 
 async def _until(server: Server, condition: Callable[[], bool]) -> None:
+    backoff = loop_backoff(_POLL_INTERVAL_S)
     while not condition():
         if server.failed is not None:
             raise ServerError(f"the server stopped by itself: {server.failed}")
-        await asyncio.sleep(_POLL_INTERVAL_S)
+        await asyncio.sleep(backoff.next())

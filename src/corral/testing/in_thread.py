@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, TypeVarTuple
 from corral.system import program
 from corral.system.errors import StorageError
 from corral.system.event_loop import new_event_loop
+from corral.system.polling import loop_backoff
 from corral.testing.errors import ServerError, StartError
 
 if TYPE_CHECKING:
@@ -195,9 +196,10 @@ class ThreadBackend:
         loop = asyncio.get_running_loop()
         cut_at = loop.time() + CLOSE_LIMIT_S
         this_task = {asyncio.current_task()}
+        backoff = loop_backoff(_POLL_INTERVAL_S)
         while program.connections or asyncio.all_tasks() - this_task:
             is_late = loop.time() > cut_at
             for connection in list(program.connections):
                 if is_late or not connection.closed:
                     connection.abort()
-            await asyncio.sleep(_POLL_INTERVAL_S)
+            await asyncio.sleep(backoff.next())

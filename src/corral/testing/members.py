@@ -7,6 +7,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, TypeVar
 
+from corral.system.backoff import Backoff
 from corral.testing.controlled import State
 from corral.testing.errors import ServerError
 from corral.testing.in_child import ChildBackend
@@ -147,15 +148,15 @@ class Members(Lifecycle, Generic[Config]):
         self, ask: Callable[[int], Found], choose: Callable[[Mapping[int, Found]], Iterable[int]], complaint: str
     ) -> dict[int, Found]:
         """Wait until ``choose`` finds members by what the running ones answer. Returns the responses of those."""
-        give_up_at = time.monotonic() + RESPONSE_TIMEOUT_S
+        backoff = Backoff.up_to(_POLL_INTERVAL_S, timeout_s=RESPONSE_TIMEOUT_S)
         while True:
             responses = {sid: ask(sid) for sid in self._running()}
             found = {sid: responses[sid] for sid in choose(responses)}
             if found:
                 return found
-            if time.monotonic() > give_up_at:
+            if backoff.expired:
                 raise ServerError(f"{complaint} within {RESPONSE_TIMEOUT_S:.0f} s: {responses}")
-            time.sleep(_POLL_INTERVAL_S)
+            time.sleep(backoff.next())
 
     def _member(self, sid: int) -> Member[Config]:
         if sid not in self._members:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.system.host import Machine
 from corral.system.net.listeners import close_listeners, listen
+from corral.system.polling import loop_backoff
 from corral.system.program import run_on_fast_loop
 from corral.testing.errors import StartError
 from corral.testing.in_thread import RESPONSE_TIMEOUT_S
@@ -165,11 +166,11 @@ class Network:
 
     async def _connect(self, port: Port) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         """Connect to a member."""
-        deadline = self._loop.time() + (_CONNECT_LIMIT_S if port.waits_for_listener else 0)
+        backoff = loop_backoff(_CONNECT_PAUSE_S, timeout_s=_CONNECT_LIMIT_S if port.waits_for_listener else 0)
         while True:
             try:
                 return await asyncio.open_connection(self._host, port.number)
             except OSError:
-                if self._loop.time() >= deadline:
+                if backoff.expired:
                     raise
-            await asyncio.sleep(_CONNECT_PAUSE_S)
+            await asyncio.sleep(backoff.next())

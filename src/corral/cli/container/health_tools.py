@@ -23,6 +23,7 @@ from corral.kafka.protocol.messages.quorum import (
     DescribeQuorumResponse,
     DescribeQuorumResponsePartition,
 )
+from corral.system.backoff import Backoff
 from corral.system.net.address import Address, parse_address
 from corral.system.net.four_letter_words import send_word
 
@@ -164,11 +165,11 @@ def zookeeper_ready(connect_string: str, timeout: float) -> None:
 
 
 def _retry(check: Callable[[], None], timeout_s: float) -> None:
-    deadline = time.monotonic() + timeout_s
+    backoff = Backoff.up_to(_RETRY_S, timeout_s=timeout_s)
     while True:
         try:
             return check()
         except click.ClickException:
-            if time.monotonic() >= deadline:
+            if backoff.expired:
                 raise
-        time.sleep(_RETRY_S)
+        time.sleep(backoff.next())

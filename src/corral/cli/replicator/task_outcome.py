@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.mysql.tasks.states import State, Wanted
+from corral.system.polling import loop_backoff
 
 if TYPE_CHECKING:
     from corral.mysql.tasks.registry import Registry, Task
@@ -28,7 +28,7 @@ class Outcome(NamedTuple):
 
 async def wait_for_outcome(registry: Registry, before: Task) -> Outcome:
     """Wait until a task works, rests, fails or has no worker. ``before`` is the task before the request."""
-    deadline_s = time.monotonic() + _PATIENCE_S
+    backoff = loop_backoff(_LOOK_S, timeout_s=_PATIENCE_S)
     first_position = None
     while True:
         task = await registry.get(before.name)
@@ -46,9 +46,9 @@ async def wait_for_outcome(registry: Registry, before: Task) -> Outcome:
         else:
             # While an attempt lasts, the report has the reason of the one before.
             is_known = state is State.FAILED or (state is State.RETRYING and report.errors > before.report.errors)
-        if is_known or time.monotonic() > deadline_s:
+        if is_known or backoff.expired:
             return Outcome(task, is_known)
-        await asyncio.sleep(_LOOK_S)
+        await asyncio.sleep(backoff.next())
 
 
 def _is_working(report: Report, first_position: str) -> bool:

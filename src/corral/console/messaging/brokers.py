@@ -12,6 +12,7 @@ from corral.console.pacing import Cost
 from corral.kafka.admin.cluster import describe_cluster, describe_topics
 from corral.kafka.admin.offsets import list_offsets, offset_ranges
 from corral.kafka.client.client import KafkaClient
+from corral.system.polling import loop_backoff
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Sequence
@@ -80,9 +81,9 @@ class Brokers(KafkaClient):
 
     async def wait_until_known(self, is_known: Callable[[], Awaitable[bool]]) -> None:
         """Wait until a change shows in responses. Brokers learn of it a moment after the controller."""
-        end_s = time.monotonic() + _LEARNING_S
-        while not await is_known() and time.monotonic() < end_s:
-            await asyncio.sleep(_LEARNING_CHECK_S)
+        backoff = loop_backoff(_LEARNING_CHECK_S, timeout_s=_LEARNING_S)
+        while not await is_known() and not backoff.expired:
+            await asyncio.sleep(backoff.next())
         self.forget_state()
 
     def separate(self) -> Brokers:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.links import Link
+from corral.system.backoff import Backoff
 from corral.system.net.address import Address
+from corral.system.polling import poll_until
 
 if TYPE_CHECKING:
     from corral.kafka.client.connection import Authenticator, Done
@@ -63,10 +64,8 @@ class ControllerChannel:
 
     async def drained(self) -> None:
         """Wait until the brokers have responded to everything, but not for long: the next controller resends it."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(_DRAIN_MAX_S):
-                while any(queue.is_busy for queue in self._queues.values()):
-                    await asyncio.sleep(_DRAIN_POLL_S)
+        queues = self._queues.values()
+        await poll_until(lambda: not any(queue.is_busy for queue in queues), _DRAIN_POLL_S, timeout_s=_DRAIN_MAX_S)
 
     def close(self) -> None:
         """Stop sending."""
@@ -82,6 +81,7 @@ class _Queue:
         self._link = link
         self._epoch = epoch
         self._messages: deque[tuple[Message, Done]] = deque()
+        self._backoff = Backoff.up_to(_RETRY_S)
         self._is_closed = False
 
     @property
@@ -108,8 +108,9 @@ class _Queue:
         if self._is_closed:
             return
         if answer is None:
-            asyncio.get_running_loop().call_later(_RETRY_S, self._send_next)
+            asyncio.get_running_loop().call_later(self._backoff.next(), self._send_next)
             return
+        self._backoff.reset()
         _, done = self._messages.popleft()
         done(answer)
         self._send_next()

@@ -44,6 +44,7 @@ from corral.kafka.metadata.znodes import (
     encode_controller,
 )
 from corral.system.clock import Clock
+from corral.system.polling import loop_backoff, poll_until
 from corral.system.settings.declarations import setting
 from corral.system.settings.values import LONG_MAX, Switch, Text, Whole
 
@@ -202,10 +203,9 @@ class Controller:
 
     async def reports_received(self) -> None:
         """Wait, but not for long, until the running replicas of leaderless partitions have described their logs."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(_REPORT_WAIT_S):
-                while self.cluster is not None and self.cluster.expects_reports():
-                    await asyncio.sleep(_REPORT_POLL_S)
+        await poll_until(
+            lambda: self.cluster is None or not self.cluster.expects_reports(), _REPORT_POLL_S, timeout_s=_REPORT_WAIT_S
+        )
 
     def when_registered(self, call: Callable[[], None]) -> None:
         """Call a function after the first registration."""
@@ -253,10 +253,12 @@ class Controller:
 
     async def _run(self) -> None:
         """Take part in elections; after a lost session register again and go on."""
+        backoff = loop_backoff(_RETRY_S)
         while True:
             try:
                 if self._session is None or self._session.has_ended:
                     await self._register()
+                    backoff.reset()
                 assert self._session is not None
                 await self._take_part(self._session)
             except (SessionExpired, ConnectionLoss, NoNodeError) as error:
@@ -266,11 +268,11 @@ class Controller:
                     await self._session.ended()
             except DuplicateBrokerError as error:
                 log.warning("cannot register again: %s", error)
-                await asyncio.sleep(_RETRY_S)
+                await asyncio.sleep(backoff.next())
             except Exception:
                 # Without this task the broker would neither register again nor control the cluster.
                 log.exception("the controller has failed, and begins again")
-                await asyncio.sleep(_RETRY_S)
+                await asyncio.sleep(backoff.next())
 
     async def _take_part(self, session: Session) -> None:
         """Lead when no other broker does, until the session ends."""

@@ -27,6 +27,7 @@ from corral.kafka.metadata.znodes import (
     state_path,
     topic_path,
 )
+from corral.system.polling import loop_backoff
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -53,7 +54,8 @@ async def wait_for_other_leaders(
     ``allows_unclean`` says for a topic whether a replica that is not in sync may lead.
     """
     shown: list[str] = []
-    pointless_s = 0.0
+    pointless_s = pause_s = 0.0
+    backoff = loop_backoff(_RETRY_S)
     try:
         while found := await _only_in_sync_here(zookeeper, broker_id, directories, allows_unclean):
             with suppress(NodeExistsError, ConnectionLoss, SessionExpired):
@@ -71,13 +73,14 @@ async def wait_for_other_leaders(
                 )
                 shown = names
             # The znode of a broker that was killed, and now has its disk again, stays as long as its session.
-            pointless_s = pointless_s + _RETRY_S if await _have_all_lost(zookeeper, found) else 0.0
+            pointless_s = pointless_s + pause_s if await _have_all_lost(zookeeper, found) else 0.0
             if pointless_s > session_timeout_s:
                 log.error(
                     "All replicas of these partitions have lost their records, so this broker starts without them"
                 )
                 return
-            await asyncio.sleep(_RETRY_S)
+            pause_s = backoff.next()
+            await asyncio.sleep(pause_s)
     finally:
         if shown:
             with suppress(NoNodeError, ConnectionLoss, SessionExpired):

@@ -52,6 +52,7 @@ from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.limits import TOPIC_PARTITIONS_MAX, ZNODE_BYTES_MAX
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreatePartitionsTopic
 from corral.system.memory import memory_limit_bytes
+from corral.system.polling import loop_backoff
 from corral.system.settings.errors import ConfigError
 from corral.system.turns import Turn
 
@@ -464,11 +465,12 @@ class Topics:
         if not await self.wait_until(lambda: self._metadata.topics.keys().isdisjoint(names), timeout_ms):
             return False
         # The controller removes the znodes last. Until then the topics cannot be created again.
+        backoff = loop_backoff(_ZNODE_POLL_S)
         with suppress(TimeoutError, KeeperError):
             async with asyncio.timeout(timeout_ms / 1000):
                 for name in names:
                     while await self._has_znodes(name):
-                        await asyncio.sleep(_ZNODE_POLL_S)
+                        await asyncio.sleep(backoff.next())
         return True
 
 

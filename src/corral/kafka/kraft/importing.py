@@ -19,6 +19,7 @@ from corral.kafka.kraft.takeover import LogPosition
 from corral.kafka.metadata.znodes import CLUSTER_ID, decode_cluster_id, encode_cluster_id
 from corral.kafka.protocol.limits import ZNODE_BYTES_MAX
 from corral.system.errors import StorageError
+from corral.system.polling import loop_backoff
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -48,6 +49,7 @@ async def finish_takeover(
     Raises StorageError if the cluster is not the one that was taken over; KeeperError.
     """
     reported = None
+    backoff = loop_backoff(_POLL_S)
     while True:
         try:
             awaited = await _advance(zookeeper, takeover)
@@ -61,7 +63,7 @@ async def finish_takeover(
         if awaited != reported:
             log.info("takeover: waiting for %s", awaited)
             reported = awaited
-        await asyncio.sleep(_POLL_S)
+        await asyncio.sleep(backoff.next())
     if takeover is not None:
         takeover.mark_imported()
 

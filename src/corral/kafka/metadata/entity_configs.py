@@ -29,6 +29,7 @@ from corral.kafka.metadata.znodes import (
     encode_config_change,
     in_sequence,
 )
+from corral.system.backoff import Backoff
 from corral.system.clock import Clock
 
 log: Final = logging.getLogger(__name__)
@@ -58,6 +59,7 @@ class EntityConfigs:
         self.changing = asyncio.Lock()
         """Held while settings of an entity are read, changed and written."""
         self._newest_change = ""
+        self._backoff = Backoff.up_to(_RETRY_S)
         self._session: Session | None = None
         """The session in which everything was read, and whose watches tell of changes."""
         self._task: asyncio.Task[None] | None = None
@@ -141,13 +143,14 @@ class EntityConfigs:
                 return await self._read_all()
             changed = asyncio.Event()
             await self._read_changes(changed)
+            self._backoff.reset()
         except (ConnectionLoss, SessionExpired) as error:
             log.warning("cannot follow the configuration now: %s", error)
             await self._zookeeper.connected()
             changed.set()
         except KeeperError as error:
             log.warning("cannot follow the configuration, and reads all of it again: %s", error)
-            await asyncio.sleep(_RETRY_S)
+            await asyncio.sleep(self._backoff.next())
             self._session = None
             changed.set()
         return changed

@@ -17,6 +17,7 @@ from corral.kafka.protocol.messages.brokers import (
     AlterPartitionResponsePartitionData,
 )
 from corral.kafka.protocol.primitives import NO_UUID
+from corral.system.backoff import Backoff
 
 if TYPE_CHECKING:
     from corral.kafka.client.connection import BrokerConnection
@@ -62,6 +63,7 @@ class IsrRequests:
         self.expansions = self.reductions = self.failures = 0
         """How often replicas have joined an ISR or left one, and how often the controller has refused a change."""
         self._waiting: dict[Partition, None] = {}
+        self._backoff = Backoff.up_to(_RETRY_S, clock=clock.monotonic_s)
         self._sent: tuple[Partition, ...] = ()
         """The partitions of the request that is not answered yet."""
         self._is_closed = False
@@ -130,6 +132,7 @@ class IsrRequests:
             # The controller is another one now, or does not know this broker yet.
             self._retry()
             return
+        self._backoff.reset()
         sent, self._sent = self._sent, ()
         by_name = {(each.topic, each.index): each for each in sent}
         by_id = {(each.topic_id, each.index): each for each in sent if each.topic_id != NO_UUID}
@@ -168,7 +171,7 @@ class IsrRequests:
 
     def _retry(self) -> None:
         self._waiting.update(dict.fromkeys(self._sent))
-        self._call_later(_RETRY_S, self._send)
+        self._call_later(self._backoff.next(), self._send)
 
 
 def _wanted(partition: Partition) -> tuple[int, ...] | None:

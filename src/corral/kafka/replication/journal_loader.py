@@ -11,6 +11,7 @@ from corral.kafka.records.batch import HEADER_BYTES, MAGIC, BatchHeader, read_re
 from corral.kafka.replication.newest_records import NewestRecords
 from corral.system.errors import StorageError
 from corral.system.native import NATIVE
+from corral.system.polling import loop_backoff
 from corral.system.turns import Turn
 
 if TYPE_CHECKING:
@@ -108,12 +109,13 @@ class JournalLoader:
             if turn.is_over_after(_RECORD_US * len(records)):
                 async with self._one_decoding:
                     await asyncio.sleep(0)
+        backoff = loop_backoff(_REPLICATION_POLL_S)
         # Others may write the ends of transactions meanwhile.
         while await cursor.read_to_end(None):
             # With too few replicas nothing counts as replicated. Then this broker still has all that the others have.
             if partition.high_watermark >= needed or not partition.has_enough_replicas:
                 return True
-            await asyncio.sleep(_REPLICATION_POLL_S)
+            await asyncio.sleep(backoff.next())
         return False
 
 

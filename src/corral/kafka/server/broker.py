@@ -73,6 +73,7 @@ from corral.kafka.server.shutdown import ControlledShutdown
 from corral.system.errors import StorageError
 from corral.system.host import Machine
 from corral.system.net.address import Address
+from corral.system.polling import loop_backoff
 from corral.system.repeated_warnings import RateLimitedLog
 
 if TYPE_CHECKING:
@@ -419,15 +420,15 @@ class Broker:
         If it ended instead, its controller would end too, and without a quorum no session expires.
         """
         patience_ms = 0 if self.config.node is None else 2 * self.config.zookeeper.zookeeper_session_timeout_ms
-        give_up_at_ms = self.clock.monotonic_ms() + patience_ms
+        backoff = loop_backoff(_REGISTRATION_RETRY_S, timeout_s=patience_ms / 1000)
         while True:
             try:
                 return await self.member.join()
             except DuplicateBrokerError as error:
-                if self.clock.monotonic_ms() >= give_up_at_ms:
+                if backoff.expired:
                     raise
                 self.limited_log.warn("duplicate", "waiting for an earlier session to expire: %s", error)
-            await asyncio.sleep(_REGISTRATION_RETRY_S)
+            await asyncio.sleep(backoff.next())
 
     async def _serve(self) -> None:
         """Connect the listeners to the handlers."""

@@ -23,6 +23,7 @@ from corral.kafka.protocol.messages.data import (
 from corral.kafka.protocol.primitives import NO_UUID
 from corral.kafka.server.missed_deletions import MissedDeletions
 from corral.system.errors import StorageError
+from corral.system.polling import loop_backoff
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Mapping
@@ -46,7 +47,7 @@ log = logging.getLogger(__name__)
 _REVIEW_DELAY_S: Final = 60.0
 """Apache's controller does not say when a broker has heard of all topics. After this time it surely has."""
 _RETRY_S: Final = 1.0
-_LEADER_ATTEMPTS: Final = 10
+_LEADER_ATTEMPTS: Final = 12
 """How often the leader of a moved partition is asked. It may be starting, too."""
 
 
@@ -140,12 +141,13 @@ class LogOwnership:
 
     async def _refresh_settings(self, topic: str, topic_id: bytes) -> None:
         """Read the settings of a new topic: the controller's message can overtake the notification about them."""
+        backoff = loop_backoff(_RETRY_S)
         try:
             while self._replicas.topic_name(topic_id) is not None:
                 try:
                     await self._entity_configs.refresh(f"topics/{topic}")
                 except KeeperError:
-                    await asyncio.sleep(_RETRY_S)
+                    await asyncio.sleep(backoff.next())
                     continue
                 if self._replicas.topic_name(topic_id) is not None:
                     self._configured[topic] = topic_id
@@ -184,6 +186,7 @@ class LogOwnership:
 
         The assignment alone is no evidence: after a restore from a backup it can name brokers without the records.
         """
+        backoff = loop_backoff(_RETRY_S)
         for _ in range(_LEADER_ATTEMPTS):
             by_leader: dict[int, dict[PartitionKey, PartitionLog]] = defaultdict(dict)
             for key, opened in moved.items():
@@ -195,7 +198,7 @@ class LogOwnership:
                     self._settle_moved(key, moved.pop(key), is_replicated=is_replicated)
             if not moved:
                 return
-            await asyncio.sleep(_RETRY_S)
+            await asyncio.sleep(backoff.next())
         for key, opened in moved.items():
             self._settle_moved(key, opened, is_replicated=False)
 
@@ -284,6 +287,7 @@ class LogOwnership:
     async def _read_topic_id(self, topic: str) -> bytes | None:
         """The id in a topic's znode; None if the znode is missing or cannot be read. Raises ClientClosedError."""
         zookeeper = self._zookeeper
+        backoff = loop_backoff(_RETRY_S)
         while True:
             try:
                 await zookeeper.sync(topic_path(topic))
@@ -292,7 +296,7 @@ class LogOwnership:
             except (NoNodeError, ZnodeDataError):
                 return None
             except KeeperError:
-                await asyncio.sleep(_RETRY_S)
+                await asyncio.sleep(backoff.next())
 
 
 def _belongs_to(opened: PartitionLog, topic_id: bytes | None) -> bool:

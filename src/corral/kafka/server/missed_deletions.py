@@ -13,6 +13,7 @@ from corral.kafka.log.dirs.directory import STRAY, marked_partition, partition_o
 from corral.kafka.metadata.tombstones import tombstones_path
 from corral.kafka.metadata.znodes import TOPIC_DELETIONS, TopicAssignment, parse_uuid, topic_path
 from corral.system.errors import DiskError, StorageError
+from corral.system.polling import loop_backoff
 from corral.system.turns import in_turns
 
 if TYPE_CHECKING:
@@ -46,6 +47,7 @@ class MissedDeletions:
 
     async def follow(self) -> None:
         """Act on later tombstones, until cancelled."""
+        backoff = loop_backoff(_RETRY_S)
         with suppress(ClientClosedError):
             while True:
                 # The watch also fires when its session ends.
@@ -53,10 +55,11 @@ class MissedDeletions:
                 try:
                     await self._zookeeper.connected()
                     await self.catch_up()
+                    backoff.reset()
                 except KeeperError as error:
                     log.warning("cannot read which topics were deleted, trying again: %s", error)
                     self._changed.set()
-                    await asyncio.sleep(_RETRY_S)
+                    await asyncio.sleep(backoff.next())
 
     def _notify(self, _event: object) -> None:
         self._changed.set()

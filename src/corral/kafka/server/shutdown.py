@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.protocol.messages.brokers import ControlledShutdownRequest, ControlledShutdownResponse
+from corral.system.polling import loop_backoff
 
 if TYPE_CHECKING:
     from corral.client import Client
@@ -51,13 +52,14 @@ class ControlledShutdown:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _ask(self, tries: int, backoff_s: float) -> None:
+        backoff = loop_backoff(_CONTROLLER_RETRY_S)
         while tries and self.metadata.brokers.keys() - {self.node_id}:
             answer = await self.links.ask(
                 self.metadata.controller_id,
                 ControlledShutdownRequest(broker_id=self.node_id, broker_epoch=self.controller.broker_epoch),
             )
             if not isinstance(answer, ControlledShutdownResponse) or answer.error_code:
-                await asyncio.sleep(_CONTROLLER_RETRY_S)
+                await asyncio.sleep(backoff.next())
                 continue
             remaining = [f"{each.topic_name}-{each.partition_index}" for each in answer.remaining_partitions]
             if not remaining:

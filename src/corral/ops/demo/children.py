@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, Self, TypeVar
 
 from corral.ops.demo import guardian
 from corral.ops.errors import OpsError
+from corral.system.backoff import Backoff
 from corral.system.child_python import python_command
 
 if TYPE_CHECKING:
@@ -40,16 +41,16 @@ class Child:
 
     def wait_for(self, condition: Callable[[], T | None]) -> T:
         """The first true result of a condition. Raises OpsError if the process ends before, or takes too long."""
-        deadline_s = time.monotonic() + _START_S
+        backoff = Backoff.up_to(_POLL_S, timeout_s=_START_S)
         while True:
             has_ended = self.process.poll() is not None
             if result := condition():
                 return result
             if has_ended:
                 raise self.failure()
-            if time.monotonic() > deadline_s:
+            if backoff.expired:
                 raise self.failure(f"is not ready after {_START_S:.0f} s")
-            time.sleep(_POLL_S)
+            time.sleep(backoff.next())
 
     def wait_for_output(self, pattern: str) -> str:
         """The first group of a regular expression, once the process has printed it. Raises OpsError."""

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.ops.errors import OpsError
 from corral.ops.processes.diagnosis import full_disks, is_port_taken, silence
+from corral.system.backoff import Backoff
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -139,7 +140,7 @@ def _spawn(program: Program, lock: int, signal_mask: set[int]) -> int:
 
 def _await_start(program: Program, process: int, log_size: int) -> None:
     """Wait until the new process has started or ended; ``log_size`` is the size of the log before the start."""
-    deadline = time.monotonic() + program.timeout_s
+    backoff = Backoff.up_to(POLL_S, timeout_s=program.timeout_s)
     while True:
         ended, wait_status = os.waitpid(process, os.WNOHANG)
         if ended:
@@ -151,12 +152,12 @@ def _await_start(program: Program, process: int, log_size: int) -> None:
             )
         if program.has_started():
             return
-        if time.monotonic() > deadline:
+        if backoff.expired:
             raise ControlError(
                 f"process {process} runs but has not answered after {program.timeout_s:g} s; see {program.log_file}",
                 "NOT ANSWERING YET",
             )
-        time.sleep(POLL_S)
+        time.sleep(backoff.next())
 
 
 @contextlib.contextmanager
@@ -183,14 +184,14 @@ def _end_process(pid_file: PidFile, timeout_s: float) -> bool:
         raise ControlError(f"{pid_file.path} is held but has no number in it", "NOT STOPPED")
     with contextlib.suppress(ProcessLookupError):
         os.kill(number, signal.SIGTERM)
-    deadline = time.monotonic() + timeout_s
+    backoff = Backoff.up_to(POLL_S, timeout_s=timeout_s)
     while pid_file.is_held():
-        if time.monotonic() > deadline:
+        if backoff.expired:
             raise ControlError(
                 f"process {number} has not ended after {timeout_s:g} s; `kill -9 {number}` ends it at once",
                 "NOT STOPPED YET",
             )
-        time.sleep(POLL_S)
+        time.sleep(backoff.next())
     pid_file.remove()
     return True
 

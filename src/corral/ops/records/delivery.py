@@ -18,6 +18,7 @@ from corral.kafka.records.batch import Record
 from corral.kafka.records.compression import Codec
 from corral.kafka.records.partitioner import partition_for_key
 from corral.ops.reporter import counted
+from corral.system.backoff import Backoff
 
 if TYPE_CHECKING:
     from confluent_kafka import KafkaError, Message
@@ -77,7 +78,7 @@ class Delivery:
         """Asking for a topic creates it, if the broker does that."""
         from confluent_kafka import KafkaError
 
-        started_s, patience_s = time.monotonic(), None
+        backoff = None
         while True:
             metadata = self._producer.list_topics(self._topic, timeout=TIMEOUT_S).topics[self._topic]
             error = metadata.error
@@ -88,11 +89,11 @@ class Delivery:
                 raise DeliveryError(f"{self._topic!r} is not a topic name: use up to 249 letters, digits, . _ and -")
             if error is not None and code not in (KafkaError.UNKNOWN_TOPIC_OR_PART, KafkaError.LEADER_NOT_AVAILABLE):
                 raise DeliveryError(f"{self._topic}: {explain(error)}")
-            if patience_s is None:
-                patience_s = TIMEOUT_S if self._may_create_topics() else _PROPAGATION_S
-            if time.monotonic() > started_s + patience_s:
+            if backoff is None:
+                backoff = Backoff.up_to(_POLL_S, timeout_s=TIMEOUT_S if self._may_create_topics() else _PROPAGATION_S)
+            if backoff.expired:
                 raise DeliveryError(f"there is no topic {self._topic}; create it: corral topic create {self._topic}")
-            time.sleep(_POLL_S)
+            time.sleep(backoff.next())
 
     def _may_create_topics(self) -> bool:
         broker_id = min(self._session.call(describe_cluster, with_topics=False).brokers)

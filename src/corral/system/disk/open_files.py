@@ -11,6 +11,7 @@ import sys
 import time
 from typing import TYPE_CHECKING, Final, TypeVar
 
+from corral.system.backoff import Backoff
 from corral.system.clock import Clock
 from corral.system.errors import is_shortage
 from corral.system.repeated_warnings import RateLimitedLog
@@ -62,6 +63,7 @@ def admit_client(transport: asyncio.BaseTransport) -> bool:
 def retry_during_shortage(call: Callable[[], T]) -> T:
     """Repeat a call until descriptors or memory are available. It blocks, so it must not run on the event loop."""
     has_warned = False
+    backoff = Backoff.up_to(_RETRY_S)
     while True:
         try:
             return call()
@@ -71,4 +73,4 @@ def retry_during_shortage(call: Callable[[], T]) -> T:
             if not has_warned:
                 has_warned = True
                 log.warning("%s; writes wait until that ends: %s", error, ADVICE)
-            time.sleep(_RETRY_S)
+            time.sleep(backoff.next())

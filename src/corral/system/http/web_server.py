@@ -15,6 +15,7 @@ from starlette.responses import JSONResponse
 from corral.system.host import Machine
 from corral.system.http.guard import HostPolicy, HttpGuard
 from corral.system.net.listeners import listen, stop_accepting
+from corral.system.polling import poll_until
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -25,7 +26,7 @@ if TYPE_CHECKING:
     from starlette.types import ASGIApp, Receive, Scope, Send
 
 
-_ABORT_TURNS: Final = 100
+_ABORT_LIMIT_S: Final = 1.0
 
 
 class _Server(uvicorn.Server):
@@ -116,7 +117,4 @@ class WebServer:
         for connection in list(connections):
             if connection.transport is not None:
                 connection.transport.abort()
-        for _ in range(_ABORT_TURNS):
-            if not connections:
-                break
-            await asyncio.sleep(0.01)
+        await poll_until(lambda: not connections, 0.01, timeout_s=_ABORT_LIMIT_S)

@@ -17,6 +17,7 @@ from corral.kafka.records.fetched import AbortedTransactions, whole_batches
 from corral.kafka.replication.coordinators import coordinator_partition
 from corral.system.backoff import Backoff
 from corral.system.errors import StorageError
+from corral.system.polling import loop_backoff
 from corral.testing.errors import ServerError
 from corral.testing.kafka.program import FailingBroker
 from corral.testing.kafka.request_failures import Failure
@@ -113,11 +114,12 @@ async def _committed_records(partition: Partition) -> list[StoredRecord]:
     """Leave out the records of aborted transactions, as consumers with ``read_committed`` do."""
     found: list[StoredRecord] = []
     offset, end = 0, partition.visible_end(_READ_COMMITTED)
+    backoff = loop_backoff(_STORE_POLL_S)
     # The start moves when the remote store has listed its segments, and with retention.
     while (offset := max(offset, partition.start_offset)) < end:
         part = partition.read(offset, _READ_BYTES, end, at_least_one=True)
         if part is AWAITED:
-            await asyncio.sleep(_STORE_POLL_S)
+            await asyncio.sleep(backoff.next())
             continue
         if part.file is None:
             break

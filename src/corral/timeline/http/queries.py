@@ -14,6 +14,7 @@ from urllib.parse import unquote_plus
 from starlette.responses import Response
 from starlette.routing import Route
 
+from corral.system.polling import loop_backoff
 from corral.timeline import native_queries
 from corral.timeline.http.errors import ApiError
 from corral.timeline.http.formats import FORMATS, Headers, Writer
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 _ROWS_AT_ONCE: Final = 8192
-_CANCEL_TRIES: Final = 10
+_CANCEL_TRIES: Final = 12
 _CANCEL_AGAIN_S: Final = 0.02
 
 
@@ -134,10 +135,11 @@ class QueryRoutes:
 
     async def _cancel(self, query_id: str) -> bool:
         is_known = self._database.cancel(query_id)
+        backoff = loop_backoff(_CANCEL_AGAIN_S)
         for _ in range(_CANCEL_TRIES):
             if not self._database.is_running(query_id):
                 break
-            await asyncio.sleep(_CANCEL_AGAIN_S)
+            await asyncio.sleep(backoff.next())
             self._database.cancel(query_id)
         return is_known
 

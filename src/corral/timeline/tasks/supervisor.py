@@ -8,6 +8,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.kafka.client.errors import ClientError
+from corral.system.backoff import Backoff
 from corral.system.errors import StorageError
 from corral.timeline.errors import TimelineError
 
@@ -102,6 +103,7 @@ class Supervisor:
         self._task = task
 
     def _run(self) -> None:
+        backoff = Backoff.up_to(_AGAIN_S, clock=self._clock.monotonic_s)
         while not self._stopped.is_set():
             try:
                 if self._task is None:
@@ -111,7 +113,7 @@ class Supervisor:
             except Exception as error:
                 self._keep(error)
                 self._task = None
-                self._stopped.wait(_AGAIN_S)
+                self._stopped.wait(backoff.next())
 
     def _keep(self, error: Exception) -> None:
         from confluent_kafka import KafkaException

@@ -16,6 +16,7 @@ from corral.system.disk.filesystem import REAL, FileSystem
 from corral.system.errors import StorageError
 from corral.system.host import Machine
 from corral.system.net.listeners import close_listeners, listen
+from corral.system.polling import poll_until
 from corral.system.repeated_warnings import RateLimitedLog
 from corral.zookeeper.server.authentication import Authentication
 from corral.zookeeper.server.connection import Connection
@@ -62,6 +63,7 @@ _P = TypeVar("_P", bound=WritePipeline)
 STANDALONE_SERVER_ID: Final = 1
 """Goes into session ids; Apache's standalone server uses the same."""
 _SWEEP_INTERVAL_S: Final = 1.0
+_POLL_S: Final = 0.001
 STOP_LIMIT_S: Final = 10.0
 """The longest time that :meth:`Server.stop` waits for the disk."""
 
@@ -375,17 +377,13 @@ class Server:
         self._timers.clear()
         for connection in list(self.connections):
             connection.stop_reading()
-        deadline = self._loop.time() + STOP_LIMIT_S
-        while self.failed is None and self.pipeline.busy:
-            if self._loop.time() > deadline:
-                self.failed = StorageError(
-                    f"the disk has not answered for {STOP_LIMIT_S:.0f} s; {self.pipeline.outstanding} writes were not"
-                    " acknowledged",
-                    self.database.log_directory,
-                )
-                log.critical("the server stops without its disk: %s", self.failed)
-                break
-            await asyncio.sleep(0.001)
+        if not await poll_until(self._has_drained, _POLL_S, timeout_s=STOP_LIMIT_S):
+            self.failed = StorageError(
+                f"the disk has not answered for {STOP_LIMIT_S:.0f} s; {self.pipeline.outstanding} writes were not"
+                " acknowledged",
+                self.database.log_directory,
+            )
+            log.critical("the server stops without its disk: %s", self.failed)
         self._shut_down()
 
     def _note_for_audit(self, operation: str, result: str) -> None:
@@ -411,12 +409,10 @@ class Server:
         try:
             for connection in list(self.connections):
                 connection.stop_reading()
-            while self.failed is None and self.pipeline.busy:
-                await asyncio.sleep(0.001)
+            await poll_until(self._has_drained, _POLL_S)
             for connection in list(self.connections):
                 connection.abort()
-            while list(self.connections):
-                await asyncio.sleep(0.001)
+            await poll_until(lambda: not list(self.connections), _POLL_S)
             self.pipeline.stop()
             self.clients.close()
             # One more transaction: the log goes on after it, and clients that have seen the last one are accepted.
@@ -487,6 +483,10 @@ class Server:
                 self._timers[name] = self._loop.call_later(delay_s(), run)
 
         self._timers[name] = self._loop.call_later(delay_s(), run)
+
+    def _has_drained(self) -> bool:
+        """Whether no write can still be acknowledged."""
+        return self.failed is not None or not self.pipeline.busy
 
     def _until_expiry_s(self) -> float:
         now_ms = self.clock.monotonic_ms()

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 from corral.jute.ops import Permission
 from corral.system.errors import StorageError
 from corral.system.http.server import BINARY, HttpResponse
+from corral.system.polling import poll_until
 from corral.zookeeper.server.admin.callers import identify
 from corral.zookeeper.server.authentication import AuthenticationError
 from corral.zookeeper.storage.files import list_snapshots
@@ -165,8 +166,7 @@ class Transfers:
 
 
 async def _wait_until_done(snapshotter: Snapshotter) -> None:
-    while snapshotter.running:
-        await asyncio.sleep(_POLL_S)
+    await poll_until(lambda: not snapshotter.running, _POLL_S)
 
 
 async def _read(path: Path) -> AsyncIterator[bytes]:

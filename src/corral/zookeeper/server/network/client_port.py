@@ -8,6 +8,7 @@ import logging
 from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from corral.system.net.listeners import close_listeners, listen
+from corral.system.polling import loop_backoff
 from corral.system.repeated_warnings import RateLimitedLog
 from corral.zookeeper.server.network.client_security import ClientSecurity
 from corral.zookeeper.server.stats import ServerStats
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
     from corral.zookeeper.server.connection import Connection
 
 _WORD_BYTES: Final = 4
-_BIND_ATTEMPTS: Final = 5
+_BIND_LIMIT_S: Final = 0.25
 _BIND_PAUSE_S: Final = 0.05
 
 log = logging.getLogger(__name__)
@@ -112,15 +113,16 @@ class ClientPort:
 
     async def _listen_soon(self, host: str | None, port: int) -> None:
         """As :meth:`_listen`, but retry while the port is still in use."""
-        for last in (*[False] * _BIND_ATTEMPTS, True):
+        backoff = loop_backoff(_BIND_PAUSE_S, timeout_s=_BIND_LIMIT_S)
+        while True:
             try:
                 await self._listen(host, port)
             except OSError as error:
-                if last or error.errno != errno.EADDRINUSE:
+                if backoff.expired or error.errno != errno.EADDRINUSE:
                     raise
             else:
                 return
-            await asyncio.sleep(_BIND_PAUSE_S)
+            await asyncio.sleep(backoff.next())
 
     async def close(self) -> None:
         """Stop listening. Each server closes its own connections."""

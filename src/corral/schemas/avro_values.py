@@ -28,7 +28,7 @@ class MismatchError(ValueError):
         self.path = path
 
 
-def to_avro(value: Any, schema: Any, named: dict[str, Any], path: str = "") -> Any:  # noqa: C901
+def to_avro(value: Any, schema: Any, named: dict[str, Any], path: str = "") -> Any:
     """``schema`` is parsed, and ``named`` has its named types. Raises MismatchError."""
     if isinstance(schema, list):
         return _to_union(value, schema, named, path)
@@ -41,35 +41,41 @@ def to_avro(value: Any, schema: Any, named: dict[str, Any], path: str = "") -> A
         if (converted := _to_logical(value, logical, schema)) is not None:
             return converted
         match kind, value:
-            case ("null", None) | ("boolean", bool()):
-                return value
-            case "string", str():
-                value.encode()
-                return value
-            case "enum", str() if value in schema["symbols"]:
-                return value
-            case "int" | "long", int() | Decimal() if not isinstance(value, bool):
-                if -(1 << _BITS[kind]) <= value < 1 << _BITS[kind] and value == int(value):
-                    return int(value)
-            case "float" | "double", int() | float() | Decimal() if not isinstance(value, bool):
-                struct.pack("<f" if kind == "float" else "<d", float(value))
-                if isinstance(value, float) or math.isfinite(value):
-                    return float(value)
-            case "float" | "double", str() if value in _NOT_FINITE:
-                return float(value)
-            case "bytes" | "fixed", str() if len(value) == schema.get("size", len(value)):
-                return value.encode("iso-8859-1")
             case "array", list():
                 return [to_avro(item, schema["items"], named, f"{path}[{n}]") for n, item in enumerate(value)]
             case "map", dict():
                 return {key: to_avro(item, schema["values"], named, _join(path, key)) for key, item in value.items()}
             case "record" | "error", dict():
                 return _to_record(value, schema, named, path)
+        return _to_scalar(value, kind, schema)
     except MismatchError:
         raise
     except (ValueError, ArithmeticError):
-        pass
-    raise MismatchError(path, f"is {_show(value)}, but must be {_describe(schema)}")
+        raise MismatchError(path, f"is {_show(value)}, but must be {_describe(schema)}") from None
+
+
+def _to_scalar(value: Any, kind: str, schema: dict[str, Any]) -> Any:
+    """Raises ValueError or ArithmeticError if the value does not fit."""
+    match kind, value:
+        case ("null", None) | ("boolean", bool()):
+            return value
+        case "string", str():
+            value.encode()
+            return value
+        case "enum", str() if value in schema["symbols"]:
+            return value
+        case "int" | "long", int() | Decimal() if not isinstance(value, bool):
+            if -(1 << _BITS[kind]) <= value < 1 << _BITS[kind] and value == int(value):
+                return int(value)
+        case "float" | "double", int() | float() | Decimal() if not isinstance(value, bool):
+            struct.pack("<f" if kind == "float" else "<d", float(value))
+            if isinstance(value, float) or math.isfinite(value):
+                return float(value)
+        case "float" | "double", str() if value in _NOT_FINITE:
+            return float(value)
+        case "bytes" | "fixed", str() if len(value) == schema.get("size", len(value)):
+            return value.encode("iso-8859-1")
+    raise ValueError
 
 
 def _read_cell(cell: Cell, kind: str, logical: str) -> Any:

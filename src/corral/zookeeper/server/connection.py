@@ -273,7 +273,7 @@ class Connection(Channel):
 
     # Requests
 
-    def serve(self, data: bytes) -> None:  # noqa: C901
+    def serve(self, data: bytes) -> None:  # noqa: C901 - a hot loop over bytes, with its state in local variables
         """Serve every whole frame in ``data``; keep the rest."""
         session = self.session
         position = 0

@@ -99,6 +99,34 @@ Effect = tuple[Any, ...] | None
 """What the transaction changes: the arguments of ``DataTree.put``, ``add`` or ``remove``."""
 
 
+def _decode_create(op: int, body: bytes) -> tuple[bytes | None, int, int, int, Sequence[Acl] | None, int, int]:
+    """The path of a create request, the ends of its path, data and ACL, and its ACL, flags and TTL in ms."""
+    try:
+        path_length: int = LENGTH.unpack_from(body, 0)[0]
+        at = 4 + path_length if path_length > 0 else 4
+        length: int = LENGTH.unpack_from(body, at)[0]
+        data_end = at + 4 + (length if length > 0 else 0)
+        acl_end = data_end + len(OPEN_ACL_BYTES)
+        requested: Sequence[Acl] | None
+        if body[data_end:acl_end] == OPEN_ACL_BYTES:
+            requested = OPEN_ACL
+        else:
+            reader = Reader(body, data_end)
+            requested = read_acl(reader)
+            acl_end = reader.position
+        ttl_ms = -1
+        flags: int
+        if op == CREATE_TTL:
+            flags, ttl_ms = _TTL_TAIL.unpack_from(body, acl_end)
+        else:
+            flags = LENGTH.unpack_from(body, acl_end)[0]
+    except (struct.error, JuteError):
+        raise UndecodableError from None
+    if path_length < -1 or length < -1:
+        raise UndecodableError
+    return None if path_length == -1 else body[4:at], at, data_end, acl_end, requested, flags, ttl_ms
+
+
 # Twin in C: next_version in native/zookeeper/prepare.c
 def _next_version(current: int, expected: int) -> int:
     if expected not in (-1, current):
@@ -315,32 +343,10 @@ class Preparer:
         return body[:end] + _pack_length(version), (path, new)
 
     # Twin in C: create in native/zookeeper/prepare.c
-    def _create(  # noqa: C901
+    def _create(
         self, op: int, session_id: int, body: bytes, identities: Sequence[Identity], zxid: int, time_ms: int
     ) -> tuple[bytes, Effect]:
-        try:
-            path_length: int = LENGTH.unpack_from(body, 0)[0]
-            at = 4 + path_length if path_length > 0 else 4
-            length: int = LENGTH.unpack_from(body, at)[0]
-            data_end = at + 4 + (length if length > 0 else 0)
-            acl_end = data_end + len(OPEN_ACL_BYTES)
-            requested: Sequence[Acl] | None
-            if body[data_end:acl_end] == OPEN_ACL_BYTES:
-                requested = OPEN_ACL
-            else:
-                reader = Reader(body, data_end)
-                requested = read_acl(reader)
-                acl_end = reader.position
-            ttl_ms = -1
-            flags: int
-            if op == CREATE_TTL:
-                flags, ttl_ms = _TTL_TAIL.unpack_from(body, acl_end)
-            else:
-                flags = LENGTH.unpack_from(body, acl_end)[0]
-        except (struct.error, JuteError):
-            raise UndecodableError from None
-        if path_length < -1 or length < -1:
-            raise UndecodableError
+        given, at, data_end, acl_end, requested, flags, ttl_ms = _decode_create(op, body)
         known = CREATE_MODES.get(flags)
         if known is None:
             raise BadArgumentsError(f"create flags {flags} are not known")
@@ -349,9 +355,8 @@ class Preparer:
             self._check_ttl(op, mode, ttl_ms)
         if session_id not in self.tree.sessions or session_id in self.closing:
             self.check_session(session_id, for_ephemeral=is_ephemeral)
-        if path_length == -1:
+        if given is None:
             raise MarshallingError
-        given = body[4:at]
         slash = given.rfind(b"/")
         if slash < 0 or b"\0" in given:
             raise BadArgumentsError(f"{given[:200]!r} cannot be created")
@@ -362,19 +367,8 @@ class Preparer:
             raise NoNodeError
         if parent.acl is not OPEN_ACL:
             self.access.check(parent.acl, _CREATE_CHILD, identities)
-        path = given
-        if is_sequential:
-            path = given + b"%010d" % parent.cversion
-            if parent.cversion >= SEQUENCE_HALF:
-                self.warn_of_sequence(parent_path, parent.cversion)
-        # The parent exists, so that only the name can be wrong; usual names need no closer check.
-        if not is_plain_name(path[slash + 1 :]) or parent_path == b"/":
-            validate_path(path)
-        if self.states.find(path) is not None:
-            raise NodeExistsError
-        if parent.owner and self.tree.owner_rules.kind(parent.owner) is OwnerKind.EPHEMERAL:
-            raise NoChildrenForEphemeralsError
-        data_length = length if length > 0 else 0
+        path = self._new_path(given, parent_path, parent, is_sequential=is_sequential)
+        data_length = data_end - at - 4
         if self.tree.has_quotas:
             self._quotas.check(path, data_length, 1)
             self._quotas.count(path, data_length, 1)
@@ -384,11 +378,11 @@ class Preparer:
         cversion = -(2**31) if has_run_out else parent.cversion + 1
         # The operation decides the kind of znode, not the flags: see docs/reference/differences.md.
         if op == CREATE_CONTAINER:
-            owner = CONTAINER_OWNER
+            owner, tail = CONTAINER_OWNER, LENGTH.pack(cversion)
         elif op == CREATE_TTL:
-            owner = ttl_owner(ttl_ms)
+            owner, tail = ttl_owner(ttl_ms), _TTL_TAIL.pack(cversion, ttl_ms)
         else:
-            owner = session_id if is_ephemeral else 0
+            owner, tail = session_id if is_ephemeral else 0, _CREATE_TAIL.pack(is_ephemeral, cversion)
         states = self.states
         parent = states.own(parent_path, parent)
         parent.child_count += 1
@@ -420,13 +414,23 @@ class Preparer:
         else:
             encoded = encode_acl(acl)
             head = LENGTH.pack(len(path)) + path + body[at:data_end] + encoded
-        if op == CREATE_TTL:
-            record = head + _TTL_TAIL.pack(cversion, ttl_ms)
-        elif op == CREATE_CONTAINER:
-            record = head + LENGTH.pack(cversion)
-        else:
-            record = head + _CREATE_TAIL.pack(is_ephemeral, cversion)
-        return record, None if has_run_out else (path, parent_path, new, encoded, owner, cversion, zxid)
+        return head + tail, None if has_run_out else (path, parent_path, new, encoded, owner, cversion, zxid)
+
+    def _new_path(self, given: bytes, parent_path: bytes, parent: Pending, *, is_sequential: bool) -> bytes:
+        """The path of a new znode, with its sequence number. Raises KeeperError if it cannot be created."""
+        path = given
+        if is_sequential:
+            path = given + b"%010d" % parent.cversion
+            if parent.cversion >= SEQUENCE_HALF:
+                self.warn_of_sequence(parent_path, parent.cversion)
+        # The parent exists, so that only the name can be wrong; usual names need no closer check.
+        if not is_plain_name(path[len(parent_path) + 1 :]) or parent_path == b"/":
+            validate_path(path)
+        if self.states.find(path) is not None:
+            raise NodeExistsError
+        if parent.owner and self.tree.owner_rules.kind(parent.owner) is OwnerKind.EPHEMERAL:
+            raise NoChildrenForEphemeralsError
+        return path
 
     def _check_ttl(self, op: int, mode: CreateMode, ttl_ms: int) -> None:
         if mode.has_ttl:

@@ -109,7 +109,7 @@ _RULES: Final = (
 )
 @click.option("-q", "--quiet", is_flag=True, help="Show no progress.")
 @cluster_options
-def consume(  # noqa: C901
+def consume(
     cluster: Cluster,
     schemas: SchemaOptions,
     name: str,
@@ -147,12 +147,7 @@ def consume(  # noqa: C901
         raise click.UsageError("the group decides which partitions this member reads: leave out --partition")
     form = "json" if as_json else "csv" if as_csv else form
     null = "NULL" if shows_nulls else null
-    if form != "csv" and (columns or for_spreadsheet):
-        raise click.UsageError("--columns and --spreadsheet need --csv")
-    if null is not None and form in ("json", *_BINARY):
-        raise click.UsageError(f"--null does not apply to {form}")
-    if form in _BINARY and sys.stdout.isatty():
-        raise click.UsageError(f"{form} is binary: redirect the output to a file")
+    _check_format(form, null, has_csv_options=bool(columns) or for_spreadsheet)
     decoders = Decoders(schemas, name) if schemas.is_used else None
     # A schema id may be in a header.
     with_headers = decoders is not None or form in ("json", "csv") or "%h" in (form or "")
@@ -200,6 +195,19 @@ def consume(  # noqa: C901
         raise click.ClickException(f"{error}; {counted(reading.count, 'record')} printed") from None
     finally:
         reading.close()
+    _warn_of_omissions(reading, formatter)
+
+
+def _check_format(form: str | None, null: str | None, *, has_csv_options: bool) -> None:
+    if form != "csv" and has_csv_options:
+        raise click.UsageError("--columns and --spreadsheet need --csv")
+    if null is not None and form in ("json", *_BINARY):
+        raise click.UsageError(f"--null does not apply to {form}")
+    if form in _BINARY and sys.stdout.isatty():
+        raise click.UsageError(f"{form} is binary: redirect the output to a file")
+
+
+def _warn_of_omissions(reading: Reading, formatter: Formatter) -> None:
     if isinstance(formatter, CsvFormatter) and reading.count and formatter.unseen_columns:
         names = ", ".join(sorted(formatter.unseen_columns))
         click.echo(f"Warning: these columns are empty, because no value has such a field: {names}", err=True)

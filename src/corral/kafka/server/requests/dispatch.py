@@ -141,7 +141,7 @@ class Dispatcher:
         """Whether another broker has sent a request: quotas for all clients must not slow down replication."""
         return key in _OF_BROKERS or answer.times is self._request_times[FOLLOWER]
 
-    def _handle(self, answer: PendingResponse, data: memoryview) -> None:  # noqa: C901
+    def _handle(self, answer: PendingResponse, data: memoryview) -> None:
         try:
             key, version, correlation_id, length = _HEAD.unpack_from(data)
         except struct.error:
@@ -153,18 +153,13 @@ class Dispatcher:
                 self._refuse_version(answer, correlation_id)
                 return
             raise ProtocolError(f"there is no request with API key {key} and version {version}")
-        position = _HEAD.size
-        if length > 0:
-            raw = bytes(data[position : position + length])
-            position += length
-            if raw != connection.raw_client_id:
-                if length > CLIENT_ID_BYTES_MAX:
-                    raise LimitError(f"The client id has {length} bytes, and the limit is {CLIENT_ID_BYTES_MAX}.")
-                connection.raw_client_id = raw
-                connection.client_id = raw.decode("utf-8", "replace")
-        elif connection.raw_client_id:
-            connection.raw_client_id = b""
-            connection.client_id = ""
+        position = _HEAD.size + length if length > 0 else _HEAD.size
+        client_id = bytes(data[_HEAD.size : position])
+        if client_id != connection.raw_client_id:
+            if length > CLIENT_ID_BYTES_MAX:
+                raise LimitError(f"The client id has {length} bytes, and the limit is {CLIENT_ID_BYTES_MAX}.")
+            connection.raw_client_id = client_id
+            connection.client_id = client_id.decode("utf-8", "replace")
         api = APIS[key]
         head = _INT32.pack(correlation_id)
         if version in api.request.FLEXIBLE:

@@ -24,8 +24,11 @@ from corral.system.settings.redaction import redact_assignment
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-COMMAND: Final = re.compile(r"""(?<![\w'.-])corral (?:'[^'\n]*'|"'"|(?!  )[^`;'\n])+""")
-"""A command in a message ends at a backtick, a semicolon, two spaces, or the end of the line."""
+COMMAND: Final = re.compile(r"""(?<![\w'.-])(?<![Uu]ser[ :])(?<![Gg]roup )corral (?:'[^'\n]*'|"'"|(?!  )[^`;'\n])+""")
+"""A command in a message ends at a backtick, a semicolon, two spaces, or the end of the line.
+
+A user or a group may be named like a command.
+"""
 
 _ACCESS: Final = ("-b", "--command-config", "-X", "--zookeeper", "--client-configuration")
 _SSH: Final = ("--ssh-command", "--remote-command")
@@ -49,7 +52,13 @@ def complete_advice(message: str) -> str:
     context = click.get_current_context(silent=True)
     if context is None:
         return message
-    return COMMAND.sub(lambda match: " ".join([match[0], *map(shlex.quote, _missing(context, match[0]))]), message)
+    names = tuple(text for value in context.params.values() for text in _texts(value) if text.startswith("corral "))
+
+    def complete(match: re.Match[str]) -> str:
+        is_name = message.startswith(names, match.start()) and not message.endswith("`", 0, match.start())
+        return match[0] if is_name else " ".join([match[0], *map(shlex.quote, _missing(context, match[0]))])
+
+    return COMMAND.sub(complete, message)
 
 
 @contextmanager
@@ -101,14 +110,17 @@ def _given(context: click.Context, spelling: str) -> list[str]:
     name = "" if parameter is None else parameter.name or ""
     if context.get_parameter_source(name) not in (ParameterSource.COMMANDLINE, ParameterSource.ENVIRONMENT):
         return []
-    value = context.params[name]
-    values = [str(each) for each in (value if isinstance(value, tuple) else (value,)) if each is not None]
+    values = _texts(context.params[name])
     if spelling == "-X":
         return [redact_assignment(each) for each in values if each.startswith(_CONNECTION_SETTINGS)]
     if spelling in _SSH:
         # Another program's arguments may have a password in any form.
         return [name.upper() if len(each.split()) > 1 else each for each in values]
     return values
+
+
+def _texts(value: object) -> list[str]:
+    return [str(each) for each in (value if isinstance(value, tuple) else (value,)) if each is not None]
 
 
 def _admin_properties(target: Path) -> list[str]:

@@ -61,7 +61,7 @@ def _plan_options(command: Callable[..., None]) -> Callable[..., None]:
         default=THROTTLED_RATE,
         show_default=True,
         metavar="BYTES",
-        help="The bytes per second that each broker may send and receive for the moves.",
+        help="The bytes per second that each broker may send and receive for the moves. The default raises no rate.",
     )
     @click.option("--no-throttle", is_flag=True, help="Set no throttle.")
     @click.option(
@@ -81,7 +81,8 @@ def _plan_options(command: Callable[..., None]) -> Callable[..., None]:
             Rule("--no-throttle", excludes="--throttle"),
             Rule("--cancel", excludes="--throttle --no-throttle --moves-per-broker"),
         )
-        command(limits=Limits(None if no_throttle else throttle, moves_per_broker), **others)
+        keeps_lower = not given_options("--throttle", or_in_environment=True)
+        command(limits=Limits(None if no_throttle else throttle, moves_per_broker, keeps_lower), **others)
 
     return limited
 
@@ -303,7 +304,7 @@ def _print_plan(proposal: Proposal, limits: Limits, *, as_json: bool, is_whole: 
     copies, size = sum(len(move.adding) for move in moves.values()), sum(map(proposal.bytes_to_copy, moves))
     summary = f"To copy: {counted(copies, 'replica')} with {decimal(size)}." if moves else "Nothing to move."
     if copies:
-        rate = "without a throttle" if limits.rate is None else f"at {decimal(limits.rate)}/s"
+        rate = "without a throttle" if limits.rate is None else f"at up to {decimal(limits.rate)}/s"
         summary += f" Each broker copies at most {counted(limits.moves, 'partition')} at a time, {rate}."
     click.echo(complete_advice("\n".join([summary, *proposal.warnings])), err=True)
 

@@ -47,11 +47,14 @@ class Limits(NamedTuple):
 
     rate: int | None
     moves: int
+    keeps_lower: bool
+    """Whether a broker keeps a lower rate that it has."""
 
 
 def carry_out(cluster: Cluster, proposal: Proposal, rate: int | None, *, wait: bool = True) -> None:
     """Begin all moves of a plan at once, and show their progress until they have ended."""
-    with _throttled(cluster, rate, "The replicas go on moving") as throttle:
+    throttle = Throttle()
+    with _throttled(cluster, throttle, rate, "The replicas go on moving"):
         cluster.run(begin_moves, proposal, throttle, rate, is_attended=wait)
         if wait and proposal.moves:
             _wait(cluster, proposal.moves)
@@ -61,7 +64,8 @@ def carry_out(cluster: Cluster, proposal: Proposal, rate: int | None, *, wait: b
 
 def carry_out_in_turn(cluster: Cluster, proposal: Proposal, limits: Limits) -> None:
     """Begin a few moves of a plan at a time, and show the progress until all have ended."""
-    with _throttled(cluster, limits.rate, "No further move begins. The running ones go on") as throttle:
+    throttle = Throttle(keeps_lower=limits.keeps_lower)
+    with _throttled(cluster, throttle, limits.rate, "No further move begins. The running ones go on"):
         if not proposal.moves:
             return
         executor = PlanExecutor(proposal, throttle, limits.rate, limits.moves)
@@ -76,11 +80,10 @@ def carry_out_in_turn(cluster: Cluster, proposal: Proposal, limits: Limits) -> N
 
 
 @contextmanager
-def _throttled(cluster: Cluster, rate: int | None, after_interrupt: str) -> Iterator[Throttle]:
-    throttle = Throttle()
+def _throttled(cluster: Cluster, throttle: Throttle, rate: int | None, after_interrupt: str) -> Iterator[None]:
     with _interrupted_by_signals():
         try:
-            yield throttle
+            yield
         except KeyboardInterrupt:
             limit = " without the throttle" if throttle.needs_release else ", throttled until they are done"
             click.echo(

@@ -22,9 +22,10 @@ if TYPE_CHECKING:
 
 
 class Throttle:
-    """The throttle of one operation. Methods raise ClientError."""
+    """The throttle of one operation. ``keeps_lower``: it raises no rate of a broker. Methods raise ClientError."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, keeps_lower: bool = False) -> None:
+        self._keeps_lower = keeps_lower
         self.needs_release = False
         """Whether it is set in a cluster whose controller will not remove it: Apache's, or an older Corral's."""
         self._written: dict[ConfigResource, dict[str, str]] = {}
@@ -43,10 +44,11 @@ class Throttle:
             concerned = {broker for move in moves.values() for broker in move.replicas}
             running = [broker for broker in running if broker in concerned] or running
         configs = await self._read(client, _resources(running, topics))
+        ceilings = await _effective_rates(client, running) if self._keeps_lower else {}
         changes = {
             resource: throttles.throttle_topic(config, topics[resource.name])
             if resource.broker_id is None
-            else throttles.throttle_broker(config, rate)
+            else throttles.throttle_broker(config, rate, ceilings.get(resource, {}))
             for resource, config in configs.items()
         }
         for resource, keys in changes.items():
@@ -100,6 +102,12 @@ class Throttle:
 def _resources(brokers: Iterable[int], topics: Iterable[str]) -> list[ConfigResource]:
     of_brokers = [ConfigResource(ConfigType.BROKER, str(broker)) for broker in brokers]
     return [*of_brokers, *(ConfigResource(ConfigType.TOPIC, name) for name in topics)]
+
+
+async def _effective_rates(client: KafkaClient, brokers: Iterable[int]) -> dict[ConfigResource, dict[str, str]]:
+    """The rates of each broker, also those that it inherits from the cluster's defaults."""
+    configs = (await describe_configs(client, _resources(brokers, ()), RATE_KEYS)).complete("cannot throttle {}")
+    return {broker: {key: entry.value or "" for key, entry in config.items()} for broker, config in configs.items()}
 
 
 async def _wait_until_shown(

@@ -214,7 +214,7 @@ class AutoBalance:
             return applied(config, throttle_topic(config, topics[name]))
 
         def of_broker(config: Mapping[str, str]) -> dict[str, str]:
-            return applied(config, throttle_broker(config, self._controller.settings.auto_balance_throttled_rate))
+            return applied(config, throttle_broker(config, self._controller.settings.auto_balance_throttled_rate, {}))
 
         async for name, moves in in_turns(topics.items(), _TOPIC_US):
             if overflow := find_overflow(name, throttle_topic(self._configs[f"topics/{name}"], moves)):

@@ -24,10 +24,11 @@ Changes = dict[str, str | None]
 """None deletes a key."""
 
 
-def throttle_broker(config: Mapping[str, str], bytes_per_second: int) -> Changes:
-    """The changes for a broker that has this dynamic config."""
+def throttle_broker(config: Mapping[str, str], bytes_per_second: int, ceilings: Mapping[str, str]) -> Changes:
+    """The changes for a broker that has this dynamic config. No rate gets higher than its value in ``ceilings``."""
     replaced = config.get(REPLACED_RATES) or ",".join(config.get(key, _NONE) for key in RATE_KEYS)
-    return {**dict.fromkeys(RATE_KEYS, str(bytes_per_second)), REPLACED_RATES: replaced}
+    rates = {key: str(min(bytes_per_second, int(ceilings.get(key) or bytes_per_second))) for key in RATE_KEYS}
+    return {**rates, REPLACED_RATES: replaced}
 
 
 def is_mark(text: str) -> bool:

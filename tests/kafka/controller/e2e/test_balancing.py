@@ -82,6 +82,23 @@ async def test_a_throttle_outlives_its_command_but_not_its_moves(tmp_path):
         await until(lambda: configs(cluster) == before)
 
 
+@pytest.mark.parametrize(
+    ("keeps_lower", "expected"), [(True, [["500", "200"], ["100", "500"]]), (False, [["500", "500"]] * 2)]
+)
+async def test_a_default_throttle_keeps_lower_rates(tmp_path, keeps_lower, expected):
+    async with broker_cluster(tmp_path, **SMALL_FETCHES) as cluster, connect(cluster) as client:
+        await fill(cluster, 3, 1)
+        own = {ConfigResource(ConfigType.BROKER, ""): {RATE_KEYS[1]: "200"}}
+        own[ConfigResource(ConfigType.BROKER, "2")] = dict(zip(RATE_KEYS, ("100", "900"), strict=True))
+        (await alter_configs(client, own)).complete()
+        await asyncio.sleep(1)
+        before = configs(cluster)
+        await begin_moves(client, proposal := await plan_drain(client, [3]), Throttle(keeps_lower=keeps_lower), 500)
+        assert [[configs(cluster)[f"brokers/{broker}"][key] for key in RATE_KEYS] for broker in (1, 2)] == expected
+        await cancel_moves(client, proposal.moves)
+        await until(lambda: configs(cluster) == before)
+
+
 async def test_few_moves_run_at_once_through_an_interruption_and_a_failover(tmp_path):
     async with broker_cluster(tmp_path, **SMALL_FETCHES) as cluster, connect(cluster) as client:
         await fill(cluster, 15, 1)

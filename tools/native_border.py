@@ -1,6 +1,7 @@
 """Writes what the C extension knows of Python's classes: ``python -m tools.native_border``.
 
-It reads the classes with ``@shared_with_c`` and the stub ``_native.pyi``, and imports nothing of Corral.
+It reads the classes with ``@shared_with_c``, the tuples with ``Annotated[T, "C: NAME"]``, and the stub
+``_native.pyi``. It imports nothing of Corral.
 """
 
 from __future__ import annotations
@@ -107,6 +108,38 @@ def _shared_classes() -> Iterator[tuple[str, Path, ast.ClassDef]]:
                     yield name, path, node
 
 
+def name_items(alias: ast.expr) -> list[str]:
+    """The names in C of a plain tuple's items; empty if it has none. Raises ValueError if only some have one."""
+    names = []
+    match alias:
+        case ast.Subscript(ast.Name("tuple"), ast.Tuple(items)):
+            for item in items:
+                match item:
+                    case ast.Subscript(ast.Name("Annotated"), ast.Tuple([_, ast.Constant(str(text))])):
+                        names.append(text.removeprefix("C: "))
+            if names and len(names) != len(items):
+                raise ValueError(f"each item needs a name in C: {ast.unparse(alias)}")
+    return names
+
+
+def _shared_tuples() -> Iterator[str]:
+    """The positions in each plain tuple, and its length."""
+    for path in sorted(SOURCE.rglob("*.py")):
+        for node in _parse(path).body if b', "C: ' in path.read_bytes() else ():
+            match node:
+                case ast.Assign([ast.Name(alias)], value) | ast.AnnAssign(ast.Name(alias), _, ast.expr() as value):
+                    if names := name_items(value):
+                        yield _block(alias, path, _enum([*names, f"{names[0].partition('_')[0]}_ITEMS"]))
+
+
+def _block(name: str, path: Path, code: str) -> str:
+    return f"/* `{name}` in {path.relative_to(SOURCE).as_posix()} */\n{code}"
+
+
+def _enum(names: list[str]) -> str:
+    return "enum {\n" + "".join(f"    {name},\n" for name in names) + "};"
+
+
 def _macro(name: str, items: list[str]) -> str:
     return " \\\n    ".join([f"#define {name}(X)", *(f"X({item})" for item in items)])
 
@@ -117,13 +150,13 @@ def generate() -> dict[Path, str]:
     for name, path, node in _shared_classes():
         if _has_base(node, "NamedTuple"):
             fields = [ast.unparse(field.target) for field in node.body if isinstance(field, ast.AnnAssign)]
-            code = "enum {\n" + "".join(f"    {name}_{field.upper()},\n" for field in fields) + "};"
+            code = _enum([f"{name}_{field.upper()}" for field in fields])
         else:
             variables.append(name)
             slots = sorted(_shared_slots(path, node))
             code = _macro(f"SLOTS_{name}", [f'{slot.lstrip("_")}, "{slot}", "{types}"' for slot, types in slots])
-        blocks.append(f"/* `{node.name}` in {path.relative_to(SOURCE).as_posix()} */\n{code}")
-    declarations = "\n\n".join([*blocks, _macro("SHARED_CLASSES", sorted(variables))])
+        blocks.append(_block(node.name, path, code))
+    declarations = "\n\n".join([*blocks, *_shared_tuples(), _macro("SHARED_CLASSES", sorted(variables))])
     stub = (SOURCE / "corral/system/_native.pyi").read_text(encoding="utf-8")
     interface = hashlib.sha256((declarations + stub).encode()).hexdigest()[:16]
     return {

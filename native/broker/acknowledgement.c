@@ -4,9 +4,6 @@
 #include "broker/partition.h"
 #include "broker/timeouts.h"
 
-/* `Wait` */
-enum { WAIT_INDEX, WAIT_PARTITION, WAIT_END_OFFSET, WAIT_LEADER_EPOCH };
-
 static bool is_still_waiting(PyObject *wait) {
     PyObject *partition = FIELD(wait, WAIT_PARTITION);
     return is_leader(partition) && int_in(partition, in_partition.leader_epoch) == int_field(wait, WAIT_LEADER_EPOCH) &&

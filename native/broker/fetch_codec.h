@@ -16,9 +16,6 @@ enum { SMALL_SLICE_BYTES = 32 << 10, COPIED_BYTES_MAX = 1 << 20 };
 /* `Position.known` */
 enum { KNOWN_HIGH_WATERMARK, KNOWN_START_OFFSET };
 
-/* An item of `FetchReader.results` */
-enum { RESULT_POSITION, RESULT_FETCHED };
-
 static inline int64_t fetched_bytes(PyObject *fetched) {
     return int_field(FIELD(fetched, FETCHED_RECORDS), SLICE_SIZE);
 }

@@ -63,8 +63,8 @@ static void write_aborted(WireWriter *writer, PyObject *aborted) {
     Py_ssize_t count = aborted == Py_None ? -1 : PySequence_Fast_GET_SIZE(aborted);
     write_length(writer, count);
     for (Py_ssize_t i = 0; i < count; i++) {
-        write_int64(writer, int_field(PySequence_Fast_GET_ITEM(aborted, i), 0));
-        write_int64(writer, int_field(PySequence_Fast_GET_ITEM(aborted, i), 1));
+        write_int64(writer, int_field(PySequence_Fast_GET_ITEM(aborted, i), ABORTED_PRODUCER_ID));
+        write_int64(writer, int_field(PySequence_Fast_GET_ITEM(aborted, i), ABORTED_FIRST_OFFSET));
         write_no_tags(writer);
     }
 }
@@ -75,8 +75,8 @@ static void write_partition_tags(WireWriter *writer, PyObject *diverging) {
     if (diverging == Py_None) return;
     write_unsigned_varint(writer, DIVERGING_EPOCH_TAG);
     write_unsigned_varint(writer, DIVERGING_EPOCH_BYTES);
-    write_int32(writer, int_field(diverging, 0));
-    write_int64(writer, int_field(diverging, 1));
+    write_int32(writer, int_field(diverging, DIVERGING_EPOCH));
+    write_int64(writer, int_field(diverging, DIVERGING_END_OFFSET));
     write_no_tags(writer);
 }
 

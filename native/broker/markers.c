@@ -2,8 +2,6 @@
 #include "broker/append.h"
 #include "broker/partition.h"
 
-enum { KEY_TOPIC, KEY_INDEX }; /* in `PartitionKey` */
-
 typedef struct {
     PyObject *topics, *wait; /* borrowed */
     RecordBatch batch;

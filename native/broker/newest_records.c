@@ -64,7 +64,9 @@ static int commit(const Newest *newest, PyObject *pending) {
     PyObject *key, *record;
     for (Py_ssize_t position = 0; PyDict_Next(pending, &position, &key, &record);) {
         PyObject *known = PyDict_GetItem(newest->committed, key);
-        if (known && int_of(PyTuple_GET_ITEM(known, 0)) > int_of(PyTuple_GET_ITEM(record, 0))) continue;
+        if (known && int_of(PyTuple_GET_ITEM(known, KAFKA_RECORD_OFFSET)) >
+                         int_of(PyTuple_GET_ITEM(record, KAFKA_RECORD_OFFSET)))
+            continue;
         if (put(newest->committed, key, record) < 0) return -1;
     }
     return 0;

@@ -26,8 +26,6 @@ enum {
 /* See `encode_offsets` in `corral/kafka/groups/offsets/records.py`. */
 enum { KEY_TYPE = 1, VALUE_VERSION = 3, VALUE_BYTES = 24 };
 
-enum { ACCEPTED_TOPIC, ACCEPTED_INDEX, ACCEPTED_OFFSET }; /* in `Accepted` */
-
 static PyTypeObject *committed_type;
 static PyObject *offsets_topic, *request_name;
 static PyObject *accepts_commit_name, *by_topic_name, *groups_name, *offsets_name, *wait_name;

@@ -3,8 +3,6 @@
 #include "broker/request_metrics.h"
 #include "threads/inspection.h"
 
-enum { QUOTA_LIMIT, QUOTA_RATE };  /* a value of `Throttling._rates` */
-enum { WINDOW_START, WINDOW_SUM }; /* an item of `Rate._sums` */
 enum { FETCH_STEP_MS = 100 };
 
 /* `Rate.add`, for a client that stays below its limit, while no window begins or ends. */
@@ -105,8 +103,8 @@ int limit_fetch(PyObject *context, PyObject *connection, int64_t *bytes_max) {
     PyObject *client = throttling ? consumer_of(connection) : NULL;
     Outcome outcome = client ? limit_to_unused(throttling, client, bytes_max) : RAISED;
     if (outcome == DECLINED) {
-        PyObject *allowed = PyObject_CallMethod(throttling, "fetch_bytes_max", "OOL", FIELD(client, 1),
-                                                FIELD(client, 2), (long long)*bytes_max);
+        PyObject *allowed = PyObject_CallMethod(throttling, "fetch_bytes_max", "OOL", FIELD(client, CLIENT_PRINCIPAL),
+                                                FIELD(client, CLIENT_ID), (long long)*bytes_max);
         if (allowed) *bytes_max = int_of(allowed);
         if (drop_result(allowed) < 0) outcome = RAISED;
     }

@@ -9,17 +9,6 @@ enum { ANNOTATE_ROWS = 160, MARIADB_GTID = 162, NOT_ORDINARY = 0x01 | 0x40 | 0x8
 enum { PACKET_BYTES = 5, HEADER_BYTES = 19, TABLE_ID_BYTES = 6, UUID_BYTES = 16, LARGE_EVENT = 4096 };
 enum { TYPE_AT = 4, SERVER_ID_AT = 5, SIZE_AT = 9, POSITION_AT = 13, FLAGS_AT = 17 };
 enum { CRC_RESIDUE = 0x2144DF1C };
-/* The items of `_Layout`. */
-enum {
-    LAYOUT_HEAD,
-    LAYOUT_START,
-    LAYOUT_READ,
-    LAYOUT_CHANGE,
-    LAYOUT_CHECKS,
-    LAYOUT_CASCADES,
-    LAYOUT_FULL,
-    LAYOUT_SIZE
-};
 
 typedef enum { FAILED = -1, UNUSUAL, TAKEN } Outcome;
 
@@ -154,7 +143,7 @@ static PyObject *known_layout(Batch *batch, Event event, PyObject **table) {
     PyObject *items[] = {Py_NewRef(*table), number_at(event, TYPE_AT, 1)}, *key = take_tuple(items, 2);
     PyObject *layout = key ? PyDict_GetItemWithError(batch->layouts, key) : NULL;
     Py_XDECREF(key);
-    if (!layout || !PyTuple_Check(layout) || Py_SIZE(layout) != LAYOUT_SIZE) return NULL;
+    if (!layout || !PyTuple_Check(layout) || Py_SIZE(layout) != LAYOUT_ITEMS) return NULL;
     PyObject *head = PyTuple_GET_ITEM(layout, LAYOUT_HEAD);
     bool is_same = PyBytes_Check(head) && HEADER_BYTES + Py_SIZE(head) <= event.size &&
                    !memcmp(event.data + HEADER_BYTES, PyBytes_AS_STRING(head), (size_t)Py_SIZE(head));

@@ -25,8 +25,8 @@ static uint8_t *write_record(uint8_t *p, Py_ssize_t offset_delta, PyObject *pair
     uint8_t *body = p + VARINT_BYTES, *end = body;
     *end++ = 0; /* attributes */
     *end++ = 0; /* timestamp delta */
-    end =
-        write_bytes(write_bytes(write_varint(end, offset_delta), PyTuple_GET_ITEM(pair, 0)), PyTuple_GET_ITEM(pair, 1));
+    end = write_bytes(write_bytes(write_varint(end, offset_delta), PyTuple_GET_ITEM(pair, PAIR_KEY)),
+                      PyTuple_GET_ITEM(pair, PAIR_VALUE));
     *end++ = 0; /* headers */
     p = write_varint(p, end - body);
     return (uint8_t *)memmove(p, body, (size_t)(end - body)) + (end - body);

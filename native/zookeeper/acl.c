@@ -54,7 +54,7 @@ int may_read(PyObject *connection, PyObject *acl) {
 static Py_ssize_t length_of_ids(PyObject *identities) {
     Py_ssize_t length = 0;
     for (Py_ssize_t i = 0; i < PyTuple_GET_SIZE(identities); i++)
-        length += PyUnicode_GET_LENGTH(PyTuple_GET_ITEM(PyTuple_GET_ITEM(identities, i), 1));
+        length += PyUnicode_GET_LENGTH(PyTuple_GET_ITEM(PyTuple_GET_ITEM(identities, i), IDENTITY_ID));
     return length;
 }
 

@@ -28,15 +28,16 @@ static int serve_waiting(Answers *answers) {
         int result = 0;
         is_write = head == Py_None;
         if (!is_write) {
-            PyObject *body = PyTuple_GET_ITEM(head, 2);
-            int64_t op = int_of(PyTuple_GET_ITEM(head, 1));
+            PyObject *body = PyTuple_GET_ITEM(head, WAITING_BODY);
+            int64_t op = int_of(PyTuple_GET_ITEM(head, WAITING_OP));
             if (is_plain_read(op, bytes_of(body), PyBytes_GET_SIZE(body)))
-                result = serve_read(&answers->replies, connection, (uint32_t)int_of(PyTuple_GET_ITEM(head, 0)),
-                                    (int32_t)op, bytes_of(body), PyBytes_GET_SIZE(body));
+                result =
+                    serve_read(&answers->replies, connection, (uint32_t)int_of(PyTuple_GET_ITEM(head, WAITING_XID)),
+                               (int32_t)op, bytes_of(body), PyBytes_GET_SIZE(body));
         }
         is_plain = result > 0;
         if (is_plain) {
-            weight += PyLong_AsSsize_t(PyTuple_GET_ITEM(head, 3));
+            weight += PyLong_AsSsize_t(PyTuple_GET_ITEM(head, WAITING_WEIGHT));
             served++;
         } else if (result == 0) {
             PyObject *done = PyObject_CallMethodOneArg(waiting, appendleft_name, head);
@@ -104,10 +105,11 @@ bool takes_answers(PyObject *connection) {
 
 /* Applies an effect, which may have been prepared in Python. Returns as `apply_record` does. */
 static PyObject *apply_effect(PyObject *tree, int32_t op, PyObject *effect) {
-    PyObject *path = PyTuple_GET_ITEM(effect, 0), *node = find_node(tree, path);
+    _Static_assert(PUT_PATH == 0 && ADD_PATH == 0 && REMOVE_PATH == 0, "each effect begins with its path");
+    PyObject *path = PyTuple_GET_ITEM(effect, PUT_PATH), *node = find_node(tree, path);
     if (is_special(bytes_of(path), PyBytes_GET_SIZE(path))) return NULL;
     if (op == SET_DATA) {
-        if (!node || put_node(tree, path, node, PyTuple_GET_ITEM(effect, 1)) < 0) return NULL;
+        if (!node || put_node(tree, path, node, PyTuple_GET_ITEM(effect, PUT_BODY)) < 0) return NULL;
         PyObject *body = refreshed(node);
         return body ? result_of(op, path, body) : NULL;
     }
@@ -118,15 +120,15 @@ static PyObject *apply_effect(PyObject *tree, int32_t op, PyObject *effect) {
         return Py_NewRef(empty_bytes);
     }
     if (node || add_node(tree, effect) < 0) return NULL;
-    return result_of(op, path, PyTuple_GET_ITEM(effect, 2));
+    return result_of(op, path, PyTuple_GET_ITEM(effect, ADD_BODY));
 }
 
 /* Gives the tree the zxid and the digest of the transaction that is applied. */
 static int advance(PyObject *tree, PyObject *proposed, bool has_digests) {
-    PyObject *zxid = PyTuple_GET_ITEM(proposed, 4);
+    PyObject *zxid = PyTuple_GET_ITEM(proposed, PROPOSED_ZXID);
     set_slot(tree, in_tree.last_zxid, Py_NewRef(zxid));
     if (!has_digests) return 0;
-    set_slot(tree, in_tree.digest, Py_NewRef(PyTuple_GET_ITEM(proposed, 9)));
+    set_slot(tree, in_tree.digest, Py_NewRef(PyTuple_GET_ITEM(proposed, PROPOSED_DIGEST)));
     if (int_of(zxid) & 127) return 0;
     PyObject *done = PyObject_CallMethod(tree, "note_digest", "O", zxid);
     Py_XDECREF(done);
@@ -135,25 +137,27 @@ static int advance(PyObject *tree, PyObject *proposed, bool has_digests) {
 
 /* Applies and answers one transaction. Returns 1, 0 if Python has to do it, or -1 with an exception. */
 static int apply_one(Answers *answers, PyObject *proposed, int64_t now_ms, bool has_digests) {
-    PyObject *connection = PyTuple_GET_ITEM(proposed, 0), *record = PyTuple_GET_ITEM(proposed, 7),
-             *effect = PyTuple_GET_ITEM(proposed, 8);
-    int32_t type = (int32_t)int_of(PyTuple_GET_ITEM(proposed, 3));
+    PyObject *connection = PyTuple_GET_ITEM(proposed, PROPOSED_CONNECTION),
+             *record = PyTuple_GET_ITEM(proposed, PROPOSED_RECORD),
+             *effect = PyTuple_GET_ITEM(proposed, PROPOSED_EFFECT);
+    int32_t type = (int32_t)int_of(PyTuple_GET_ITEM(proposed, PROPOSED_TYPE));
     if (!is_plain_write(type)) return 0;
     if (connection != Py_None &&
         (!PyObject_TypeCheck(connection, in_connection.type) || SLOT(connection, in_connection.closed) != Py_False))
         return 0;
     Transaction t = {.tree = answers->tree,
-                     .session = int_of(PyTuple_GET_ITEM(proposed, 6)),
-                     .zxid = int_of(PyTuple_GET_ITEM(proposed, 4)),
-                     .time_ms = int_of(PyTuple_GET_ITEM(proposed, 5))};
+                     .session = int_of(PyTuple_GET_ITEM(proposed, PROPOSED_SESSION_ID)),
+                     .zxid = int_of(PyTuple_GET_ITEM(proposed, PROPOSED_ZXID)),
+                     .time_ms = int_of(PyTuple_GET_ITEM(proposed, PROPOSED_TIME_MS))};
     note_changes_if_watched(answers);
     PyObject *body = effect == Py_None
                          ? apply_record(&t, type, bytes_of(record), bytes_of(record) + PyBytes_GET_SIZE(record))
                          : apply_effect(t.tree, type, effect);
     if (!body) return PyErr_Occurred() ? -1 : 0;
     bool failed = advance(t.tree, proposed, has_digests) < 0 || trigger_watches(answers, t.zxid) < 0 ||
-                  (connection != Py_None && answer(answers, connection, (uint32_t)int_of(PyTuple_GET_ITEM(proposed, 1)),
-                                                   t.zxid, body, now_ms - t.time_ms) < 0);
+                  (connection != Py_None &&
+                   answer(answers, connection, (uint32_t)int_of(PyTuple_GET_ITEM(proposed, PROPOSED_XID)), t.zxid, body,
+                          now_ms - t.time_ms) < 0);
     Py_DECREF(body);
     return failed ? -1 : 1;
 }
@@ -167,12 +171,12 @@ static void prefetch_items(PyObject *tuple) {
 static void prefetch_after(PyObject *batch, Py_ssize_t index) {
     if (index + 4 >= PyList_GET_SIZE(batch)) return;
     __builtin_prefetch(PyList_GET_ITEM(batch, index + 4));
-    __builtin_prefetch(&((PyTupleObject *)PyList_GET_ITEM(batch, index + 4))->ob_item[8]);
+    __builtin_prefetch(&((PyTupleObject *)PyList_GET_ITEM(batch, index + 4))->ob_item[PROPOSED_EFFECT]);
     prefetch_items(PyList_GET_ITEM(batch, index + 3));
-    prefetch_items(PyTuple_GET_ITEM(PyList_GET_ITEM(batch, index + 2), 8));
-    PyObject *next = PyList_GET_ITEM(batch, index + 1), *effect = PyTuple_GET_ITEM(next, 8);
-    if (effect == Py_None || int_of(PyTuple_GET_ITEM(next, 3)) != SET_DATA) return;
-    const uint8_t *stat = stat_of(PyTuple_GET_ITEM(effect, 1));
+    prefetch_items(PyTuple_GET_ITEM(PyList_GET_ITEM(batch, index + 2), PROPOSED_EFFECT));
+    PyObject *next = PyList_GET_ITEM(batch, index + 1), *effect = PyTuple_GET_ITEM(next, PROPOSED_EFFECT);
+    if (effect == Py_None || int_of(PyTuple_GET_ITEM(next, PROPOSED_TYPE)) != SET_DATA) return;
+    const uint8_t *stat = stat_of(PyTuple_GET_ITEM(effect, PUT_BODY));
     __builtin_prefetch(stat);
     __builtin_prefetch(stat + STAT_BYTES - 1);
 }

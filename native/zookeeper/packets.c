@@ -6,8 +6,12 @@ enum { HEAD_BYTES = 16, BARE_BYTES = 20 };
 /* Type, zxid, data and identities as a tuple. Takes the reference to `data`. */
 static int add_packet(PyObject *packets, const uint8_t *head, PyObject *data, PyObject *identities) {
     if (!data) return -1;
-    PyObject *fields[] = {PyLong_FromLong((int32_t)get32(head)), PyLong_FromLongLong((int64_t)get64(head + 4)), data,
-                          Py_NewRef(identities)};
+    PyObject *fields[] = {
+        [PACKET_KIND] = PyLong_FromLong((int32_t)get32(head)),
+        [PACKET_ZXID] = PyLong_FromLongLong((int64_t)get64(head + 4)),
+        [PACKET_DATA] = data,
+        [PACKET_IDENTITIES] = Py_NewRef(identities),
+    };
     PyObject *packet = take_tuple(fields, sizeof fields / sizeof *fields);
     int result = packet ? PyList_Append(packets, packet) : -1;
     Py_XDECREF(packet);
@@ -60,8 +64,8 @@ static PyObject *count_whole(PyObject *module, PyObject *args) {
     long long last;
     if (!PyArg_ParseTuple(args, "O!nL", &PyList_Type, &proposals, &index, &last)) return NULL;
     for (; index < PyList_GET_SIZE(proposals); index++, last++) {
-        PyObject *proposal = PyList_GET_ITEM(proposals, index), *entry = PyTuple_GET_ITEM(proposal, 1);
-        long long zxid = int_of(PyTuple_GET_ITEM(proposal, 0));
+        PyObject *proposal = PyList_GET_ITEM(proposals, index), *entry = PyTuple_GET_ITEM(proposal, TRANSACTION_ENTRY);
+        long long zxid = int_of(PyTuple_GET_ITEM(proposal, TRANSACTION_ZXID));
         if (zxid != last + 1 || !PyBytes_Check(entry) ||
             !is_whole((const uint8_t *)PyBytes_AS_STRING(entry), PyBytes_GET_SIZE(entry), zxid))
             break;
@@ -73,8 +77,9 @@ static PyObject *count_whole(PyObject *module, PyObject *args) {
 static bool are_transactions(PyObject *list) {
     for (Py_ssize_t i = 0; i < PyList_GET_SIZE(list); i++) {
         PyObject *each = PyList_GET_ITEM(list, i);
-        if (PyTuple_Check(each) && PyTuple_GET_SIZE(each) == 2 && PyLong_Check(PyTuple_GET_ITEM(each, 0)) &&
-            PyBytes_Check(PyTuple_GET_ITEM(each, 1)))
+        if (PyTuple_Check(each) && PyTuple_GET_SIZE(each) == 2 &&
+            PyLong_Check(PyTuple_GET_ITEM(each, TRANSACTION_ZXID)) &&
+            PyBytes_Check(PyTuple_GET_ITEM(each, TRANSACTION_ENTRY)))
             continue;
         PyErr_SetString(PyExc_TypeError, "transactions are pairs of zxid and entry");
         return false;
@@ -108,15 +113,16 @@ static PyObject *pack_transactions(PyObject *module, PyObject *args) {
         return NULL;
     Py_ssize_t count = PyList_GET_SIZE(transactions), size = BARE_BYTES * count;
     for (Py_ssize_t i = 0; i < count; i++)
-        size += PyBytes_GET_SIZE(PyTuple_GET_ITEM(PyList_GET_ITEM(transactions, i), 1));
+        size += PyBytes_GET_SIZE(PyTuple_GET_ITEM(PyList_GET_ITEM(transactions, i), TRANSACTION_ENTRY));
     PyObject *packets = PyBytes_FromStringAndSize(NULL, size);
     if (!packets) return NULL;
     uint8_t *at = (uint8_t *)PyBytes_AS_STRING(packets);
     for (Py_ssize_t i = 0; i < count; i++) {
-        PyObject *transaction = PyList_GET_ITEM(transactions, i), *entry = PyTuple_GET_ITEM(transaction, 1);
+        PyObject *transaction = PyList_GET_ITEM(transactions, i),
+                 *entry = PyTuple_GET_ITEM(transaction, TRANSACTION_ENTRY);
         Py_ssize_t length = PyBytes_GET_SIZE(entry);
         put32(at, (uint32_t)kind);
-        put64(at + 4, (uint64_t)int_of(PyTuple_GET_ITEM(transaction, 0)));
+        put64(at + 4, (uint64_t)int_of(PyTuple_GET_ITEM(transaction, TRANSACTION_ZXID)));
         put32(at + 12, (uint32_t)length);
         memcpy(at + HEAD_BYTES, PyBytes_AS_STRING(entry), (size_t)length);
         at += HEAD_BYTES + length;
@@ -136,10 +142,10 @@ static PyObject *sort_packets(PyObject *module, PyObject *args) {
                           &commits))
         return NULL;
     for (; index < PyList_GET_SIZE(packets); index++) {
-        PyObject *packet = PyList_GET_ITEM(packets, index), *zxid = PyTuple_GET_ITEM(packet, 1);
-        long kind = PyLong_AsLong(PyTuple_GET_ITEM(packet, 0));
+        PyObject *packet = PyList_GET_ITEM(packets, index), *zxid = PyTuple_GET_ITEM(packet, PACKET_ZXID);
+        long kind = PyLong_AsLong(PyTuple_GET_ITEM(packet, PACKET_KIND));
         if (kind != COMMIT) {
-            PyObject *data = PyTuple_GET_ITEM(packet, 2);
+            PyObject *data = PyTuple_GET_ITEM(packet, PACKET_DATA);
             if ((kind != PROPOSAL && kind != INFORM) || data == Py_None) break;
             PyObject *proposal = PyTuple_Pack(2, zxid, data);
             int result = proposal ? PyList_Append(proposals, proposal) : -1;

@@ -334,8 +334,8 @@ static int add_state(Preparing *p, PyObject *path, PyObject *body, PyObject *acl
 
 /* Remembers the znode that an effect creates, if it is ephemeral. */
 static int note_ephemeral(Preparing *p, PyObject *effect) {
-    if (!int_of(PyTuple_GET_ITEM(effect, 4))) return 0;
-    PyObject *path = PyTuple_GET_ITEM(effect, 0);
+    if (!int_of(PyTuple_GET_ITEM(effect, ADD_OWNER))) return 0;
+    PyObject *path = PyTuple_GET_ITEM(effect, ADD_PATH);
     PyObject *all = SLOT(p->preparer, in_preparer.new_ephemerals);
     PyObject *own = PyDict_GetItemWithError(all, p->session_id);
     if (own) return PyDict_SetItem(own, path, Py_None);
@@ -381,22 +381,24 @@ static PyObject *create(Preparing *p, const Head *head, const Write *w) {
     int64_t owner = flags & EPHEMERAL ? p->session : 0;
     make_stat(stat_of(new), head->zxid, head->time_ms, owner, (uint32_t)w->data_size);
     if (change_parent(p, head, parent_path, &parent, 1, cversion) < 0 ||
-        add_state(p, path, new, PyTuple_GET_ITEM(acl, 0), owner, head->zxid) < 0)
+        add_state(p, path, new, PyTuple_GET_ITEM(acl, COMPLETED_ACL), owner, head->zxid) < 0)
         goto end;
-    PyObject *encoded_acl = PyTuple_GET_ITEM(acl, 1);
+    PyObject *encoded_acl = PyTuple_GET_ITEM(acl, COMPLETED_ENCODED);
     uint8_t is_ephemeral = owner != 0;
     if (add_int(p, PyBytes_GET_SIZE(path)) < 0 || add_bytes(p, bytes_of(path), PyBytes_GET_SIZE(path)) < 0 ||
         add_bytes(p, w->data - 4, 4 + w->data_size) < 0 ||
         add_bytes(p, bytes_of(encoded_acl), PyBytes_GET_SIZE(encoded_acl)) < 0 || add_bytes(p, &is_ephemeral, 1) < 0 ||
         add_int(p, cversion) < 0)
         goto end;
-    PyObject *fields[] = {Py_NewRef(path),
-                          Py_NewRef(parent_path),
-                          Py_NewRef(new),
-                          Py_NewRef(encoded_acl),
-                          PyLong_FromLongLong(owner),
-                          PyLong_FromLongLong(cversion),
-                          PyLong_FromLongLong(head->zxid)};
+    PyObject *fields[] = {
+        [ADD_PATH] = Py_NewRef(path),
+        [ADD_PARENT_PATH] = Py_NewRef(parent_path),
+        [ADD_BODY] = Py_NewRef(new),
+        [ADD_ACL] = Py_NewRef(encoded_acl),
+        [ADD_OWNER] = PyLong_FromLongLong(owner),
+        [ADD_PARENT_CVERSION] = PyLong_FromLongLong(cversion),
+        [ADD_ZXID] = PyLong_FromLongLong(head->zxid),
+    };
     effect = take_tuple(fields, sizeof fields / sizeof *fields);
 end:
     Py_XDECREF(new);
@@ -429,7 +431,11 @@ static PyObject *delete(Preparing *p, const Head *head, const Write *w) {
     SLOT(gone, in_pending.crc) = PyLong_FromLong(0);
     SLOT(gone, in_pending.digest) = PyLong_FromLong(0);
     if (PyDict_SetItem(p->gathered, path, gone) < 0 || add_request(p, w) < 0) goto end;
-    PyObject *fields[] = {Py_NewRef(path), Py_NewRef(parent_path), PyLong_FromLongLong(head->zxid)};
+    PyObject *fields[] = {
+        [REMOVE_PATH] = Py_NewRef(path),
+        [REMOVE_PARENT_PATH] = Py_NewRef(parent_path),
+        [REMOVE_ZXID] = PyLong_FromLongLong(head->zxid),
+    };
     effect = take_tuple(fields, sizeof fields / sizeof *fields);
 end:
     Py_XDECREF(gone);

@@ -50,13 +50,15 @@ static PyObject *create(Applying *a) {
         count_digest(a, a->parent_path, parent, -1) < 0 || !(body = make_body(w->data, w->data_size)))
         return NULL;
     make_stat(stat_of(body), t->zxid, t->time_ms, owner, (uint32_t)w->data_size);
-    PyObject *fields[] = {Py_NewRef(a->path),
-                          Py_NewRef(a->parent_path),
-                          body,
-                          PyBytes_FromStringAndSize((const char *)w->acl, w->acl_size),
-                          PyLong_FromLongLong(owner),
-                          PyLong_FromLongLong(cversion),
-                          PyLong_FromLongLong(t->zxid)};
+    PyObject *fields[] = {
+        [ADD_PATH] = Py_NewRef(a->path),
+        [ADD_PARENT_PATH] = Py_NewRef(a->parent_path),
+        [ADD_BODY] = body,
+        [ADD_ACL] = PyBytes_FromStringAndSize((const char *)w->acl, w->acl_size),
+        [ADD_OWNER] = PyLong_FromLongLong(owner),
+        [ADD_PARENT_CVERSION] = PyLong_FromLongLong(cversion),
+        [ADD_ZXID] = PyLong_FromLongLong(t->zxid),
+    };
     PyObject *effect = take_tuple(fields, sizeof fields / sizeof *fields), *result = NULL;
     if (effect && add_node(t->tree, effect) == 0 && count_digest(a, a->parent_path, parent, 1) == 0 &&
         count_digest(a, a->path, find_node(t->tree, a->path), 1) == 0)
@@ -71,7 +73,11 @@ static PyObject *delete_node(Applying *a) {
     if (!parent || !node || PyDict_Contains(SLOT(tree, in_tree.special_owners), a->path) ||
         count_digest(a, a->parent_path, parent, -1) < 0 || count_digest(a, a->path, node, -1) < 0)
         return NULL;
-    PyObject *fields[] = {Py_NewRef(a->path), Py_NewRef(a->parent_path), PyLong_FromLongLong(a->txn->zxid)};
+    PyObject *fields[] = {
+        [REMOVE_PATH] = Py_NewRef(a->path),
+        [REMOVE_PARENT_PATH] = Py_NewRef(a->parent_path),
+        [REMOVE_ZXID] = PyLong_FromLongLong(a->txn->zxid),
+    };
     PyObject *effect = take_tuple(fields, sizeof fields / sizeof *fields);
     int result = effect ? remove_node(tree, effect) : -1;
     Py_XDECREF(effect);
@@ -189,14 +195,14 @@ static PyObject *apply_entry(PyObject *module, PyObject *const *args, Py_ssize_t
 
 /* Applies a transaction, and answers the client if it waits here. Returns 1, 0 if Python has to do it, or -1. */
 static int apply_committed(Answers *answers, PyObject *writes, PyObject *transaction) {
-    PyObject *entry = PyTuple_GET_ITEM(transaction, 1);
+    PyObject *entry = PyTuple_GET_ITEM(transaction, TRANSACTION_ENTRY);
     if (!PyBytes_Check(entry) || PyBytes_GET_SIZE(entry) < TXN_HEADER_BYTES) return 0;
     const uint8_t *header = bytes_of(entry);
     PyObject *session_id = PyLong_FromLongLong((int64_t)get64(header));
     if (!session_id) return -1;
     int found = find_awaited(writes, session_id, get32(header + 8), (int32_t)get32(header + 28)), result = 0;
     if (found == 0 || found == 1) {
-        int64_t zxid = int_of(PyTuple_GET_ITEM(transaction, 0));
+        int64_t zxid = int_of(PyTuple_GET_ITEM(transaction, TRANSACTION_ZXID));
         note_changes_if_watched(answers);
         PyObject *reply = apply_bytes(answers->tree, zxid, entry);
         if (reply)
@@ -214,8 +220,8 @@ static int apply_committed(Answers *answers, PyObject *writes, PyObject *transac
 static void prefetch_after(PyObject *transactions, Py_ssize_t index) {
     enum { LINE_BYTES = 64, AHEAD_BYTES = 2048 };
     if (index + 2 >= PyList_GET_SIZE(transactions)) return;
-    __builtin_prefetch(PyTuple_GET_ITEM(PyList_GET_ITEM(transactions, index + 2), 1));
-    PyObject *entry = PyTuple_GET_ITEM(PyList_GET_ITEM(transactions, index + 1), 1);
+    __builtin_prefetch(PyTuple_GET_ITEM(PyList_GET_ITEM(transactions, index + 2), TRANSACTION_ENTRY));
+    PyObject *entry = PyTuple_GET_ITEM(PyList_GET_ITEM(transactions, index + 1), TRANSACTION_ENTRY);
     if (!PyBytes_Check(entry)) return;
     for (Py_ssize_t at = 0; at < Py_MIN(PyBytes_GET_SIZE(entry), AHEAD_BYTES); at += LINE_BYTES)
         __builtin_prefetch(bytes_of(entry) + at);

@@ -56,7 +56,7 @@ int write_for(Writing *w, PyObject *connection, PyObject *session) {
 static PyObject *time_of(const Writing *w) {
     PyObject *gathered = SLOT(w->pipeline, in_pipeline.gathered);
     Py_ssize_t count = PyList_GET_SIZE(gathered);
-    PyObject *latest = count ? PyTuple_GET_ITEM(PyList_GET_ITEM(gathered, count - 1), 5) : NULL;
+    PyObject *latest = count ? PyTuple_GET_ITEM(PyList_GET_ITEM(gathered, count - 1), PROPOSED_TIME_MS) : NULL;
     return latest && int_of(latest) == w->time_ms ? Py_NewRef(latest) : PyLong_FromLongLong(w->time_ms);
 }
 
@@ -71,17 +71,19 @@ int submit(Writing *w, PyObject *identities, uint32_t xid, int32_t op, const uin
     Py_DECREF(entry);
     /* The record is only needed without an effect. */
     const Output *record = &w->preparing.record;
-    PyObject *fields[] = {Py_NewRef(w->connection),
-                          PyLong_FromLong(head.xid),
-                          PyLong_FromLong(op),
-                          PyLong_FromLong(head.op),
-                          PyLong_FromLongLong(head.zxid),
-                          time_of(w),
-                          Py_NewRef(w->preparing.session_id),
-                          effect == Py_None ? PyBytes_FromStringAndSize((const char *)record->data, record->size)
-                                            : Py_NewRef(empty_bytes),
-                          effect,
-                          PyLong_FromUnsignedLongLong(w->preparing.digest)};
+    PyObject *fields[] = {
+        [PROPOSED_CONNECTION] = Py_NewRef(w->connection),
+        [PROPOSED_XID] = PyLong_FromLong(head.xid),
+        [PROPOSED_REQUESTED_OP] = PyLong_FromLong(op),
+        [PROPOSED_TYPE] = PyLong_FromLong(head.op),
+        [PROPOSED_ZXID] = PyLong_FromLongLong(head.zxid),
+        [PROPOSED_TIME_MS] = time_of(w),
+        [PROPOSED_SESSION_ID] = Py_NewRef(w->preparing.session_id),
+        [PROPOSED_RECORD] = effect == Py_None ? PyBytes_FromStringAndSize((const char *)record->data, record->size)
+                                              : Py_NewRef(empty_bytes),
+        [PROPOSED_EFFECT] = effect,
+        [PROPOSED_DIGEST] = PyLong_FromUnsignedLongLong(w->preparing.digest),
+    };
     PyObject *proposed = take_tuple(fields, sizeof fields / sizeof *fields);
     if (!proposed || result < 0) {
         Py_XDECREF(proposed);
@@ -139,9 +141,9 @@ void end_failed_writing(Writing *w) {
 
 /* Submits the request in a packet of a learner. Returns 1, 0 if Python has to, or -1 with an exception. */
 static int forward_one(Writing *w, PyObject *sessions, PyObject *packet, PyObject *learner) {
-    PyObject *data = PyTuple_GET_ITEM(packet, 2), *identities = PyTuple_GET_ITEM(packet, 3);
-    if (PyLong_AsLong(PyTuple_GET_ITEM(packet, 0)) != REQUEST || identities == Py_None || !PyBytes_Check(data) ||
-        PyBytes_GET_SIZE(data) < REQUEST_HEADER)
+    PyObject *data = PyTuple_GET_ITEM(packet, PACKET_DATA), *identities = PyTuple_GET_ITEM(packet, PACKET_IDENTITIES);
+    if (PyLong_AsLong(PyTuple_GET_ITEM(packet, PACKET_KIND)) != REQUEST || identities == Py_None ||
+        !PyBytes_Check(data) || PyBytes_GET_SIZE(data) < REQUEST_HEADER)
         return 0;
     const uint8_t *request = bytes_of(data);
     int64_t session_id = (int64_t)get64(request);
@@ -171,8 +173,8 @@ static PyObject *forward(PyObject *module, PyObject *const *args, Py_ssize_t cou
     int result = 1;
     for (; index < PyList_GET_SIZE(args[2]); index++) {
         PyObject *packet = PyList_GET_ITEM(args[2], index);
-        if (PyLong_AsLong(PyTuple_GET_ITEM(packet, 0)) == ACK) {
-            int64_t zxid = int_of(PyTuple_GET_ITEM(packet, 1));
+        if (PyLong_AsLong(PyTuple_GET_ITEM(packet, PACKET_KIND)) == ACK) {
+            int64_t zxid = int_of(PyTuple_GET_ITEM(packet, PACKET_ZXID));
             /* The acknowledgement of an epoch's beginning says nothing about the log. */
             if (zxid & UINT32_MAX) acknowledged = zxid;
             continue;
@@ -202,8 +204,12 @@ static int defer(PyObject *connection, uint32_t xid, int32_t op, const uint8_t *
     PyObject *children = node ? SLOT(node, in_node.children) : Py_None;
     Py_ssize_t weight = size + (node ? PyBytes_GET_SIZE(SLOT(node, in_node.body)) : 0);
     if (children != Py_None) weight += NAME_BYTES * PyDict_GET_SIZE(SLOT(children, in_children.paths));
-    PyObject *fields[] = {PyLong_FromLong((int32_t)xid), PyLong_FromLong(op),
-                          PyBytes_FromStringAndSize((const char *)body, size), PyLong_FromSsize_t(weight)};
+    PyObject *fields[] = {
+        [WAITING_XID] = PyLong_FromLong((int32_t)xid),
+        [WAITING_OP] = PyLong_FromLong(op),
+        [WAITING_BODY] = PyBytes_FromStringAndSize((const char *)body, size),
+        [WAITING_WEIGHT] = PyLong_FromSsize_t(weight),
+    };
     PyObject *read = take_tuple(fields, sizeof fields / sizeof *fields);
     int result = wait_behind(SLOT(connection, in_connection.waiting), read);
     Py_XDECREF(read);

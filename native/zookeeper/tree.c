@@ -116,11 +116,15 @@ static int note_change(PyObject *tree, int event, PyObject *path, PyObject *node
     if (SLOT(tree, in_tree.notes_changes) != Py_True) return 0;
     PyObject *acl = acl_of(tree, node);
     if (!acl) return -1;
-    PyObject *fields[] = {Py_NewRef(event_types[event]), Py_NewRef(path), acl,
-                          Py_NewRef(!parent_path                    ? empty_bytes
-                                    : PyBytes_GET_SIZE(parent_path) ? parent_path
-                                                                    : root_bytes),
-                          parent_path ? acl_of(tree, find_node(tree, parent_path)) : Py_NewRef(open_acl)};
+    PyObject *fields[] = {
+        [CHANGE_EVENT] = Py_NewRef(event_types[event]),
+        [CHANGE_PATH] = Py_NewRef(path),
+        [CHANGE_ACL] = acl,
+        [CHANGE_PARENT_PATH] = Py_NewRef(!parent_path                    ? empty_bytes
+                                         : PyBytes_GET_SIZE(parent_path) ? parent_path
+                                                                         : root_bytes),
+        [CHANGE_PARENT_ACL] = parent_path ? acl_of(tree, find_node(tree, parent_path)) : Py_NewRef(open_acl),
+    };
     PyObject *change = take_tuple(fields, sizeof fields / sizeof *fields);
     int result = change ? PyList_Append(SLOT(tree, in_tree.changes), change) : -1;
     Py_XDECREF(change);
@@ -177,21 +181,21 @@ static int index_owner(PyObject *tree, PyObject *path, PyObject *owner) {
 }
 
 int add_node(PyObject *tree, PyObject *effect) {
-    PyObject *path = PyTuple_GET_ITEM(effect, 0), *body = PyTuple_GET_ITEM(effect, 2);
-    PyObject *owner = PyTuple_GET_ITEM(effect, 4);
-    PyObject *children = changing_children(tree, PyTuple_GET_ITEM(effect, 1));
+    PyObject *path = PyTuple_GET_ITEM(effect, ADD_PATH), *body = PyTuple_GET_ITEM(effect, ADD_BODY);
+    PyObject *owner = PyTuple_GET_ITEM(effect, ADD_OWNER);
+    PyObject *children = changing_children(tree, PyTuple_GET_ITEM(effect, ADD_PARENT_PATH));
     if (!children) return -1;
-    if (int_of(PyTuple_GET_ITEM(effect, 5)) > number_in(children, in_children.cversion, 0)) {
-        set_slot(children, in_children.cversion, Py_NewRef(PyTuple_GET_ITEM(effect, 5)));
-        set_slot(children, in_children.pzxid, Py_NewRef(PyTuple_GET_ITEM(effect, 6)));
+    if (int_of(PyTuple_GET_ITEM(effect, ADD_PARENT_CVERSION)) > number_in(children, in_children.cversion, 0)) {
+        set_slot(children, in_children.cversion, Py_NewRef(PyTuple_GET_ITEM(effect, ADD_PARENT_CVERSION)));
+        set_slot(children, in_children.pzxid, Py_NewRef(PyTuple_GET_ITEM(effect, ADD_ZXID)));
     }
     if (PyDict_SetItem(SLOT(children, in_children.paths), path, Py_None) < 0) return -1;
     if (int_of(owner) && index_owner(tree, path, owner) < 0) return -1;
-    PyObject *node = make_node(body, intern_acl(tree, PyTuple_GET_ITEM(effect, 3)));
+    PyObject *node = make_node(body, intern_acl(tree, PyTuple_GET_ITEM(effect, ADD_ACL)));
     bool failed = !node || store_znode(SLOT(tree, in_tree.nodes), path, node) < 0 ||
                   add_to_size(tree, PyBytes_GET_SIZE(path) + data_bytes(body)) < 0 ||
                   count_write(tree, path, data_bytes(body)) < 0 ||
-                  note_change(tree, NODE_CREATED, path, node, PyTuple_GET_ITEM(effect, 1)) < 0;
+                  note_change(tree, NODE_CREATED, path, node, PyTuple_GET_ITEM(effect, ADD_PARENT_PATH)) < 0;
     Py_XDECREF(node);
     if (failed) return -1;
     return count_usage(tree, path, data_bytes(body), 1);
@@ -214,9 +218,9 @@ static int forget_ephemeral(PyObject *tree, PyObject *owner, PyObject *path) {
 }
 
 int remove_node(PyObject *tree, PyObject *effect) {
-    PyObject *path = PyTuple_GET_ITEM(effect, 0), *zxid = PyTuple_GET_ITEM(effect, 2);
+    PyObject *path = PyTuple_GET_ITEM(effect, REMOVE_PATH), *zxid = PyTuple_GET_ITEM(effect, REMOVE_ZXID);
     PyObject *nodes = SLOT(tree, in_tree.nodes);
-    PyObject *children = changing_children(tree, PyTuple_GET_ITEM(effect, 1));
+    PyObject *children = changing_children(tree, PyTuple_GET_ITEM(effect, REMOVE_PARENT_PATH));
     if (!children || discard(SLOT(children, in_children.paths), path) < 0) return -1;
     if (int_of(zxid) > number_in(children, in_children.pzxid, 0))
         set_slot(children, in_children.pzxid, Py_NewRef(zxid));
@@ -236,8 +240,8 @@ int remove_node(PyObject *tree, PyObject *effect) {
         if (result < 0) return -1;
     }
     if (count_write(tree, path, 0) < 0 ||
-        note_change(tree, NODE_DELETED, path, node, PyTuple_GET_ITEM(effect, 1)) < 0 || release_acl(tree, node) < 0 ||
-        discard_znode(nodes, path) < 0)
+        note_change(tree, NODE_DELETED, path, node, PyTuple_GET_ITEM(effect, REMOVE_PARENT_PATH)) < 0 ||
+        release_acl(tree, node) < 0 || discard_znode(nodes, path) < 0)
         return -1;
     return count_usage(tree, path, -size, -1);
 }

@@ -169,9 +169,10 @@ static PyObject *notify(Answers *a, Slot table, const Event *e, PyObject *except
 }
 
 static int trigger(Answers *a, PyObject *change, int64_t zxid) {
-    Event event = {PyTuple_GET_ITEM(change, 0), PyTuple_GET_ITEM(change, 1), PyTuple_GET_ITEM(change, 2), zxid};
-    Event of_parent = {event_types[NODE_CHILDREN_CHANGED], PyTuple_GET_ITEM(change, 3), PyTuple_GET_ITEM(change, 4),
-                       zxid};
+    Event event = {PyTuple_GET_ITEM(change, CHANGE_EVENT), PyTuple_GET_ITEM(change, CHANGE_PATH),
+                   PyTuple_GET_ITEM(change, CHANGE_ACL), zxid};
+    Event of_parent = {event_types[NODE_CHILDREN_CHANGED], PyTuple_GET_ITEM(change, CHANGE_PARENT_PATH),
+                       PyTuple_GET_ITEM(change, CHANGE_PARENT_ACL), zxid};
     PyObject *notified = notify(a, in_watches.data, &event, Py_None);
     if (notified && event.type == event_types[NODE_DELETED])
         Py_SETREF(notified, notify(a, in_watches.child, &event, notified));

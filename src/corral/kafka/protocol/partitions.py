@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Final, NamedTuple, TypeAlias
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -12,7 +12,7 @@ LATEST: Final = -1
 EARLIEST: Final = -2
 """The timestamp in ListOffsets that stands for the log start offset."""
 
-PartitionKey: TypeAlias = tuple[str, int]
+PartitionKey: TypeAlias = tuple[Annotated[str, "C: KEY_TOPIC"], Annotated[int, "C: KEY_INDEX"]]
 """A :class:`TopicPartition` or the equal plain pair. Only for the broker's internals: all tools use the named type.
 
 The broker and the C extension build such a key for each partition of a request. Building a named tuple calls Python

@@ -7,7 +7,7 @@ the rate back to the quota. A new connection would escape that, so a consumer ge
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 from corral.kafka.quotas.entities import CLIENT, USER, parse_entity, read_quotas
 from corral.kafka.quotas.token_bucket import TokenBucket
@@ -33,6 +33,12 @@ _FETCH_STEP_MS: Final = 100
 
 _Group = tuple[str | None, str | None]
 
+_Quota = tuple[Annotated[float, "C: QUOTA_LIMIT"], Annotated[Rate | TokenBucket, "C: QUOTA_RATE"]]
+
+_Client = tuple[
+    Annotated[str, "C: CLIENT_QUOTA_KEY"], Annotated[str, "C: CLIENT_PRINCIPAL"], Annotated[str, "C: CLIENT_ID"]
+]
+
 
 class Throttling:
     """The quotas in force and the rates of clients that have one."""
@@ -46,7 +52,7 @@ class Throttling:
         self._burst_ms = (windows - 1) * self._window_ms
         self._quotas: dict[_Group, dict[str, float]] = {}
         """By user and client id. The empty text stands for the default, None for any."""
-        self._rates: dict[tuple[str, str, str], tuple[float, Rate | TokenBucket] | None] = {}  # Used by C
+        self._rates: dict[_Client, _Quota | None] = {}  # Used by C
         """Limit and rate by key, principal and client id; None without a quota. Clients of one group share it."""
         self._shared: dict[tuple[str, _Group], Rate | TokenBucket] = {}
         self._clients_max = _CLIENTS_MIN

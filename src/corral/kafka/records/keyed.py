@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Annotated
 
 from corral.kafka.records.batch import NO_PRODUCER, Record, build_batch
 from corral.system.native import NATIVE
 
+_Pair = tuple[Annotated[bytes, "C: PAIR_KEY"], Annotated[bytes | None, "C: PAIR_VALUE"]]
+
 
 def keyed_batch(
-    records: Sequence[tuple[bytes, bytes | None]],
+    records: Sequence[_Pair],
     timestamp: int,
     attributes: int = 0,
     producer_id: int = NO_PRODUCER,

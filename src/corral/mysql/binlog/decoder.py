@@ -6,7 +6,7 @@ import struct
 import zlib
 from dataclasses import replace
 from functools import lru_cache, partial
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Any, Final, TypeAlias
 from uuid import UUID
 
 from corral.mysql.binlog.events import (
@@ -72,9 +72,17 @@ _UNSUPPORTED: Final = {
 }
 
 
-_Layout: TypeAlias = "tuple[bytes, int, Reader, Change, bool, bool, bool]"
+_Layout: TypeAlias = tuple[
+    Annotated[bytes, "C: LAYOUT_HEAD"],
+    Annotated[int, "C: LAYOUT_START"],
+    Annotated["Reader", "C: LAYOUT_READ"],
+    Annotated["Change", "C: LAYOUT_CHANGE"],
+    Annotated[bool, "C: LAYOUT_CHECKS"],
+    Annotated[bool, "C: LAYOUT_CASCADES"],
+    Annotated[bool, "C: LAYOUT_FULL"],
+]
 """What is the same in most events of a table: the bytes between the header and the rows, their end, the function for
-the rows, and four fields of ``Rows``. A plain tuple unpacks faster than a named one. The C extension reads it, too."""
+the rows, and four fields of ``Rows``. A plain tuple unpacks faster than a named one."""
 
 
 class Decoder:

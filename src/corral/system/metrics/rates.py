@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import math
 from collections import deque
+from typing import Annotated
 
 from corral.system.native import Shared, shared_with_c
+
+_Window = tuple[Annotated[int, "C: WINDOW_START"], Annotated[float, "C: WINDOW_SUM"]]
 
 
 @shared_with_c("in_rate")
@@ -17,7 +20,7 @@ class Rate:
     def __init__(self, windows: int, window_ms: int) -> None:
         self._windows: Shared[int] = windows
         self._window_ms: Shared[int] = window_ms
-        self._sums: Shared[deque[tuple[int, float]]] = deque()
+        self._sums: Shared[deque[_Window]] = deque()
         """Start of each window and what was used in it."""
         self._total: Shared[float] = 0.0
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import struct
 from enum import IntEnum
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
 
 from corral.jute.primitives import JuteError, encode_text
 from corral.system.native import NATIVE
@@ -46,6 +46,8 @@ DATA_MAX_BYTES: Final = 64 << 20
 """Packets with more data are invalid."""
 _REMEMBERED_MAX_BYTES: Final = 4096
 _TRANSACTIONS_PER_PIECE: Final = 500
+
+_Transaction = tuple[Annotated[int, "C: TRANSACTION_ZXID"], Annotated[bytes, "C: TRANSACTION_ENTRY"]]
 
 
 class PacketType(IntEnum):
@@ -90,7 +92,12 @@ REQUEST: Final = int(PacketType.REQUEST)
 _split: Final = None if NATIVE is None else NATIVE.split_packets
 """Takes packets as long as there is nothing new in them; see ``native/zookeeper/packets.c``."""
 
-RawPacket = tuple[int, int, bytes | None, "Sequence[tuple[str, str]] | None"]
+RawPacket = tuple[
+    Annotated[int, "C: PACKET_KIND"],
+    Annotated[int, "C: PACKET_ZXID"],
+    Annotated[bytes | None, "C: PACKET_DATA"],
+    Annotated["Sequence[tuple[str, str]] | None", "C: PACKET_IDENTITIES"],
+]
 """The parts of a :class:`Packet`, for code that handles too many packets to make an object of each."""
 
 
@@ -144,7 +151,7 @@ def pack_bare(kind: int, zxids: Sequence[int]) -> bytes:
     return b"".join([encode(kind, zxid, -1, -1) for zxid in zxids])
 
 
-def pack_transactions(kind: int, transactions: Sequence[tuple[int, bytes]]) -> bytes:
+def pack_transactions(kind: int, transactions: Sequence[_Transaction]) -> bytes:
     """Encode packets of one type with one transaction each."""
     if NATIVE is not None:
         return NATIVE.pack_transactions(kind, [*transactions])

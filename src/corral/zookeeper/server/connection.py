@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import struct
 from collections import deque
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 from corral.jute.errors import ErrorCode, KeeperError
 from corral.jute.keeper import FEATURE_FLAGS, KEEPER_WRITES, WRITE_FEATURES, KeeperFeature
@@ -94,6 +94,13 @@ _flush_plain: Final = None if NATIVE is None else NATIVE.flush
 _serve_plain: Final = None if NATIVE is None else NATIVE.serve
 """Serves requests as long as they are plain; see ``native/zookeeper/requests.c``."""
 
+_WaitingRead = tuple[
+    Annotated[int, "C: WAITING_XID"],
+    Annotated[int, "C: WAITING_OP"],
+    Annotated[bytes, "C: WAITING_BODY"],
+    Annotated[int, "C: WAITING_WEIGHT"],
+]
+
 
 @shared_with_c("in_connection")
 class Connection(Channel):
@@ -137,7 +144,7 @@ class Connection(Channel):
         self.authenticated: set[str] = set()
         self.login: ServerExchange | None = None
         """The login with SASL that goes on."""
-        self.waiting: Shared[deque[tuple[int, int, bytes, int] | None]] = deque()
+        self.waiting: Shared[deque[_WaitingRead | None]] = deque()
         self.close_after_flush: Shared[bool] = False
         self.stalled_ms: int | None = None
         """When the throttle began to stall this connection, on the monotonic clock; None if it does not."""

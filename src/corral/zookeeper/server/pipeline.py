@@ -16,7 +16,7 @@ from __future__ import annotations
 import struct
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Annotated, Final, Protocol
 
 from corral.jute.errors import ErrorCode, KeeperError, UndecodableError
 from corral.jute.extensions import QUORUM, asks_for_quorum
@@ -69,11 +69,23 @@ def _flush_all(connections: dict[Connection, None]) -> None:
 flush_all: Final[Callable[[dict[Connection, None]], None]] = _flush_all if NATIVE is None else NATIVE.flush_all
 """Sends what is queued for some connections; see ``native/zookeeper/flush.c``."""
 
-Proposed = tuple["Connection | None", int, int, int, int, int, int, bytes, "Effect", int]
-"""A transaction that is not applied yet: connection, xid, operation requested, transaction type, zxid, time in ms,
-session id, record, effect, digest. A plain tuple, because one is made for every write. Without an effect the record is
-applied. A sync is not a transaction: its type is SYNC, its zxid that of the transaction before it, and its record the
-body of the reply."""
+Proposed = tuple[
+    Annotated["Connection | None", "C: PROPOSED_CONNECTION"],
+    Annotated[int, "C: PROPOSED_XID"],
+    Annotated[int, "C: PROPOSED_REQUESTED_OP"],
+    Annotated[int, "C: PROPOSED_TYPE"],
+    Annotated[int, "C: PROPOSED_ZXID"],
+    Annotated[int, "C: PROPOSED_TIME_MS"],
+    Annotated[int, "C: PROPOSED_SESSION_ID"],
+    Annotated[bytes, "C: PROPOSED_RECORD"],
+    Annotated["Effect", "C: PROPOSED_EFFECT"],
+    Annotated[int, "C: PROPOSED_DIGEST"],
+]
+"""A transaction that is not applied yet. A plain tuple, because one is made for every write.
+
+Without an effect the record is applied. A sync is not a transaction: its type is SYNC, its zxid that of the transaction
+before it, and its record the body of the reply.
+"""
 
 
 def reply_to_sync(body: bytes, *, by_quorum: bool = False) -> bytes | None:

@@ -10,7 +10,7 @@ import ipaddress
 import re
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 from corral.jute.errors import InvalidAclError, KeeperError, MarshallingError, NoAuthError
 from corral.jute.ops import Permission
@@ -20,7 +20,7 @@ from corral.jute.records import Acl, Id
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 
-Identity = tuple[str, str]
+Identity = tuple[Annotated[str, "C: IDENTITY_SCHEME"], Annotated[str, "C: IDENTITY_ID"]]
 
 IDENTITIES_MAX: Final = 1000
 IDENTITIES_MAX_BYTES: Final = 1 << 20
@@ -41,6 +41,8 @@ ANY_ID: Final = object()
 """Among the keys of an identity: the identity satisfies every entry of its scheme."""
 _WORLD: Final = ("world", "anyone")
 _SUPER: Final = ("super", "")
+
+_Completed = tuple[Annotated[tuple[Acl, ...], "C: COMPLETED_ACL"], Annotated[bytes, "C: COMPLETED_ENCODED"]]
 
 
 class _LongAcl(tuple[Acl, ...]):  # noqa: SLOT001 - a tuple can have attributes only in a dict
@@ -358,7 +360,7 @@ class AccessControl:
                 completed.append(entry)
         return completed
 
-    def _completed(self, requested: bytes, identities: tuple[Identity, ...]) -> tuple[tuple[Acl, ...], bytes] | None:
+    def _completed(self, requested: bytes, identities: tuple[Identity, ...]) -> _Completed | None:
         """:meth:`complete` for the C extension: the entries and their encoding, or None if the ACL is refused."""
         try:
             acl = freeze_acl(self.complete(decode_acl(Reader(requested)), identities))

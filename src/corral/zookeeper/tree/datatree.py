@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import struct
 from collections import deque
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 from corral.jute.checksums import crc32
 from corral.jute.errors import ErrorCode, KeeperError, NodeExistsError, NoNodeError
@@ -56,7 +56,13 @@ if TYPE_CHECKING:
 
     from corral.zookeeper.tree.traffic import Traffic
 
-Change = tuple[EventType, bytes, tuple[Acl, ...], bytes, tuple[Acl, ...]]
+Change = tuple[
+    Annotated[EventType, "C: CHANGE_EVENT"],
+    Annotated[bytes, "C: CHANGE_PATH"],
+    Annotated[tuple[Acl, ...], "C: CHANGE_ACL"],
+    Annotated[bytes, "C: CHANGE_PARENT_PATH"],
+    Annotated[tuple[Acl, ...], "C: CHANGE_PARENT_ACL"],
+]
 """What happened, to which path, under which ACL; the parent (``/`` for the root) and the parent's ACL."""
 
 DIGEST_LOG_INTERVAL: Final = 128

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import struct
 from collections import deque
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 from corral.jute.checksums import crc32
 from corral.jute.errors import (
@@ -95,6 +95,19 @@ _RECONFIG_ENTRIES_MAX: Final = 512
 _READ, _WRITE, _CREATE_CHILD, _DELETE_CHILD, _ADMIN = (
     int(each) for each in (Permission.READ, Permission.WRITE, Permission.CREATE, Permission.DELETE, Permission.ADMIN)
 )
+_Put = tuple[Annotated[bytes, "C: PUT_PATH"], Annotated[bytes, "C: PUT_BODY"]]
+_Add = tuple[
+    Annotated[bytes, "C: ADD_PATH"],
+    Annotated[bytes, "C: ADD_PARENT_PATH"],
+    Annotated[bytes, "C: ADD_BODY"],
+    Annotated[bytes, "C: ADD_ACL"],
+    Annotated[int, "C: ADD_OWNER"],
+    Annotated[int, "C: ADD_PARENT_CVERSION"],
+    Annotated[int, "C: ADD_ZXID"],
+]
+_Remove = tuple[
+    Annotated[bytes, "C: REMOVE_PATH"], Annotated[bytes, "C: REMOVE_PARENT_PATH"], Annotated[int, "C: REMOVE_ZXID"]
+]
 Effect = tuple[Any, ...] | None
 """What the transaction changes: the arguments of ``DataTree.put``, ``add`` or ``remove``."""
 
@@ -283,7 +296,7 @@ class Preparer:
     # Twin in C: set_data in native/zookeeper/prepare.c
     def _set_data(
         self, session_id: int, body: bytes, identities: Sequence[Identity], zxid: int, time_ms: int
-    ) -> tuple[bytes, Effect]:
+    ) -> tuple[bytes, _Put | None]:
         try:
             path_length: int = _read_length(body, 0)[0]
             at = 4 + path_length if path_length > 0 else 4
@@ -345,7 +358,7 @@ class Preparer:
     # Twin in C: create in native/zookeeper/prepare.c
     def _create(
         self, op: int, session_id: int, body: bytes, identities: Sequence[Identity], zxid: int, time_ms: int
-    ) -> tuple[bytes, Effect]:
+    ) -> tuple[bytes, _Add | None]:
         given, at, data_end, acl_end, requested, flags, ttl_ms = _decode_create(op, body)
         known = CREATE_MODES.get(flags)
         if known is None:
@@ -455,7 +468,9 @@ class Preparer:
         states.store_gone(path, state)
 
     # Twin in C: delete in native/zookeeper/prepare.c
-    def _delete(self, session_id: int, body: bytes, identities: Sequence[Identity], zxid: int) -> tuple[bytes, Effect]:
+    def _delete(
+        self, session_id: int, body: bytes, identities: Sequence[Identity], zxid: int
+    ) -> tuple[bytes, _Remove | None]:
         path, expected = path_and_int(body)
         if session_id not in self.tree.sessions or session_id in self.closing:
             self.check_session(session_id)

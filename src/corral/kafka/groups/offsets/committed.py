@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import PartitionKey
@@ -25,7 +25,11 @@ class CommittedOffset(NamedTuple):
     """Grows with the position in the journal: of two commits the later one counts."""
 
 
-Accepted = tuple[str, int, CommittedOffset]
+Accepted = tuple[
+    Annotated[str, "C: ACCEPTED_TOPIC"],
+    Annotated[int, "C: ACCEPTED_INDEX"],
+    Annotated[CommittedOffset, "C: ACCEPTED_OFFSET"],
+]
 """Topic, partition, and the offset to store."""
 
 

@@ -6,7 +6,7 @@ It does what the declared messages do, only faster; a property test compares the
 from __future__ import annotations
 
 import struct
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
 
 from corral.kafka.log.partition_log import NOTHING, Slice
 from corral.kafka.protocol import primitives
@@ -45,6 +45,10 @@ _PARTITION_V0: Final = struct.Struct(">ihq")
 _PARTITION_V4: Final = struct.Struct(">ihqq")
 _PARTITION_V5: Final = struct.Struct(">ihqqq")
 _DIVERGING: Final = struct.Struct(">iq")
+
+_Aborted = tuple[Annotated[int, "C: ABORTED_PRODUCER_ID"], Annotated[int, "C: ABORTED_FIRST_OFFSET"]]
+
+_Diverging = tuple[Annotated[int, "C: DIVERGING_EPOCH"], Annotated[int, "C: DIVERGING_END_OFFSET"]]
 
 
 @shared_with_c("WANTED")
@@ -193,8 +197,8 @@ class FetchedPartition(NamedTuple):
     high_watermark: int = -1
     last_stable_offset: int = -1
     log_start_offset: int = -1
-    aborted: Sequence[tuple[int, int]] | None = None
-    diverging_epoch: tuple[int, int] | None = None
+    aborted: Sequence[_Aborted] | None = None
+    diverging_epoch: _Diverging | None = None
     """For a follower with other records than the leader: the newest epoch that both may have, and its end."""
     records: Slice = NOTHING
     preferred_replica: int = -1

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 from corral.kafka.log.files import may_keep_open
 from corral.kafka.log.results import NOTHING
@@ -22,6 +22,8 @@ if TYPE_CHECKING:
     from corral.kafka.server.fetch.context import FetchContext
     from corral.kafka.server.fetch.sessions import Position
     from corral.kafka.server.network.connection import Connection
+
+_Result = tuple[Annotated["Position", "C: RESULT_POSITION"], Annotated["FetchedPartition", "C: RESULT_FETCHED"]]
 
 
 def may_follow(authorizer: Authorizer, connection: Subject) -> bool:
@@ -52,7 +54,7 @@ class FetchReader:
         self._request: Shared[FetchData] = request
         self._version: Shared[int] = version
         self._cold_reads: Shared[ColdReads | None] = None
-        self.results: Shared[list[tuple[Position, FetchedPartition]]] = []
+        self.results: Shared[list[_Result]] = []
         self.left: Shared[int] = min(request.bytes_max, context.fetch_max_bytes)
         """Bytes of records that the response still has room for."""
         if context.throttling.is_active and request.replica_id < 0:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Annotated, NamedTuple, TypeAlias
 
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.replication.partition import ALL_REPLICAS, Partition
@@ -13,7 +13,12 @@ if TYPE_CHECKING:
     from corral.kafka.server.network.connection import PendingResponse
     from corral.kafka.server.timeouts import Timeouts
 
-Wait: TypeAlias = tuple[int, Partition, int, int]
+Wait: TypeAlias = tuple[
+    Annotated[int, "C: WAIT_INDEX"],
+    Annotated[Partition, "C: WAIT_PARTITION"],
+    Annotated[int, "C: WAIT_END_OFFSET"],
+    Annotated[int, "C: WAIT_LEADER_EPOCH"],
+]
 """The index of a result, its partition, the offset that has to be reached, and the leader epoch of the append."""
 
 

@@ -28,5 +28,5 @@ def test_no_record_is_lost_while_the_cluster_grows(seed):
     )
     verdict = simulate(seed, scenario, stage=kill_a_balancing_controller)
     assert not verdict.violations
-    # A fault can start the new broker so early that it has replicas from the beginning.
+    # Faults can delay the topics so long that the new broker has replicas from the beginning.
     assert faults or (killed and verdict.acknowledged)

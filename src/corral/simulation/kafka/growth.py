@@ -16,9 +16,14 @@ SETTINGS: Final = {"auto.balance.enable": "true", "auto.balance.delay.ms": "0", 
 
 
 def join_late(timeline: Timeline, newcomer: BrokerComputer, delay_s: float) -> None:
-    """End a broker before it can register, and start it later."""
-    timeline.after(0, newcomer.kill)
-    timeline.after(delay_s, lambda: None if newcomer.is_up else newcomer.start())
+    """Keep a broker from starting for some time. Killing it is not enough: an ended program is started again."""
+
+    def join() -> None:
+        newcomer.is_out_of_service = False
+        newcomer.start()
+
+    newcomer.is_out_of_service = True
+    timeline.after(delay_s, join)
 
 
 def what_lacks(computers: Sequence[BrokerComputer]) -> str:

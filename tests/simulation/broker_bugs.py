@@ -245,7 +245,7 @@ BUGS = (
     Bug(isr_shrunk_before_the_controller_agrees, ("kill in a change", "cut one way"), 12, LOGS, seed=3),
     Bug(restarted_broker_in_the_isr, (POWER_OF_ONE,), 16, LOGS, flushes=False, seed=1),
     Bug(deposed_leader_acknowledges, STOPS, 12, LOSS, seed=7),
-    Bug(unclean_elections, ("kill leaders in turn",), 80, LOGS, fault_pause_s=0.8, seed=23),
+    Bug(unclean_elections, ("kill leaders in turn",), 80, LOGS, fault_pause_s=0.8, seed=47),
     Bug(acknowledged_before_the_sync, ("lose power", "slow disk"), 16, LOSS, brokers=1),
     Bug(new_log_directory_not_synced, ("lose power",), 16, (Invariant.PROGRAM, *LOGS), brokers=1, seed=3),
     Bug(every_sequence_number_accepted, ("break connections", "slow disk"), 16, (Invariant.ONCE,), seed=1),

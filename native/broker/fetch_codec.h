@@ -13,9 +13,6 @@ enum { FETCH_REPLICA_STATE_SINCE = 15, FETCH_REPLICA_STATE_TAG = 1, FETCH_REPLIC
 /* A response gets copies of small slices, up to a limit. */
 enum { SMALL_SLICE_BYTES = 32 << 10, COPIED_BYTES_MAX = 1 << 20 };
 
-/* `Position.known` */
-enum { KNOWN_HIGH_WATERMARK, KNOWN_START_OFFSET };
-
 static inline int64_t fetched_bytes(PyObject *fetched) {
     return int_field(FIELD(fetched, FETCHED_RECORDS), SLICE_SIZE);
 }

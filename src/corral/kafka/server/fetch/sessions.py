@@ -9,7 +9,7 @@ the client has named them, or they have changed, or had more records than the la
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Final, Protocol, TypeAlias
 
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.server.fetch.codec import ELEMENTS_MAX, FetchData, FetchedPartition, Wanted
@@ -35,6 +35,8 @@ CACHED_PARTITIONS_MAX: Final = 500_000
 _TOPIC_NAME_MAX: Final = 249
 
 _Key: TypeAlias = tuple[str, bytes, int]
+
+_Known = tuple[Annotated[int, "C: KNOWN_HIGH_WATERMARK"], Annotated[int, "C: KNOWN_START_OFFSET"]]
 
 
 class WaitingRequest(Protocol):
@@ -64,7 +66,7 @@ class Position:
         """Whether there was nothing for the client at the last look, and will not be before the partition changes."""
         self.reads_store: Shared[bool] = False
         """Whether the records are in tiered storage."""
-        self.known: Shared[tuple[int, int] | None] = None
+        self.known: Shared[_Known | None] = None
         """High watermark and start offset, as the client knows them."""
 
     # Twin in C: is_behind in native/broker/fetch_sessions.c

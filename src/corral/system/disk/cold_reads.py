@@ -85,6 +85,15 @@ class ColdReads:
             raise NotCachedError
 
 
+def run_blocking(job: Callable[P, T], *arguments: P.args, **options: P.kwargs) -> T:
+    """Call a function that cannot be repeated. Its reads wait for the disk, also within an attempt."""
+    outer, _thread.attempt = _thread.attempt, None
+    try:
+        return job(*arguments, **options)
+    finally:
+        _thread.attempt = outer
+
+
 def _ignore_errors(job: Callable[[], object]) -> None:
     with suppress(OSError):
         job()

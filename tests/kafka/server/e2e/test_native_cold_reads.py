@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import threading
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager, closing, nullcontext
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -171,6 +171,27 @@ def test_a_follower_catches_up_from_the_disk(tmp_path: Path, monkeypatch: pytest
         cluster.close()
 
     run(test())
+
+
+@pytest.mark.usefixtures("_both_paths")
+async def test_a_write_that_a_followers_fetch_causes_is_not_given_up(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A coordinator writes markers when its result is replicated. The first append after a start reads the segment."""
+    with closing(ReplicaCluster(tmp_path, flush_messages=1)) as cluster:
+        cluster.start(1, 2)
+        cluster.lead(1, 0, (1, 2), replicas=(1, 2))
+        cluster.brokers[1].lead(1, 0, (1,), index=1, replicas=(1,))
+        journal, output = (cluster.brokers[1].partition(index=index) for index in (0, 1))
+        output.append(bytearray(from_producer(0, b"x", in_transaction=True)), 0)
+        output.log.active_segment._first_timestamp = None
+        # These need two responses, so the request that confirms the first batch has more to read.
+        for _ in range(2):
+            journal.append(bytearray(batch(bytes(600_000))), 0)
+        journal.when_replicated(1, lambda _: output.append(bytearray(marker(commit=True)), 0, Origin.COORDINATOR))
+        Disk(monkeypatch)
+        await until(lambda: cluster.loop.run(1) or journal.high_watermark == 2)
+        assert output.last_stable_offset == 2
 
 
 def test_records_that_were_found_before_a_change_of_leaders_are_not_sent(

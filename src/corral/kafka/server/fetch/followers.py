@@ -9,6 +9,7 @@ from corral.kafka.log.results import NOTHING
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.server.fetch.codec import FetchedPartition
 from corral.kafka.server.fetch.consumers import find_divergence, find_partition, refuse
+from corral.system.disk.cold_reads import run_blocking
 from corral.system.errors import StorageError
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ def read_for_follower(
     if partition is None:
         return refuse(wanted, code)
     if partition.has_resigned:
-        context.replicas.follower_asks_again(partition, request.replica_id, wanted.leader_epoch)
+        run_blocking(context.replicas.follower_asks_again, partition, request.replica_id, wanted.leader_epoch)
     code = partition.leader_error(wanted.leader_epoch)
     if code:
         return refuse(wanted, code)
@@ -58,8 +59,15 @@ def read_for_follower(
         is_in_sync = request.replica_id in partition.isr
         if position.has_moved or not is_in_sync:
             position.has_moved = False
-            if partition.follower_fetched(
-                request.replica_id, offset, context.clock.monotonic_ms(), request.replica_epoch, wanted.start_offset
+            now_ms = context.clock.monotonic_ms()
+            # Coordinators that wait for the high watermark are called only once, and their writes may have to read.
+            if run_blocking(
+                partition.follower_fetched,
+                request.replica_id,
+                offset,
+                now_ms,
+                request.replica_epoch,
+                wanted.start_offset,
             ):
                 context.isr_requests.submit(partition)
         end = log.end_offset

@@ -101,6 +101,7 @@ Outcome append_for_coordinator(PyObject *log, RecordBatch batch, int64_t leader_
         return DECLINED;
     if (batch.producer_id >= 0) {
         if (!(producer = find_producer(log, &batch))) return PyErr_Occurred() ? RAISED : DECLINED;
+        if (batch.producer_epoch < int_in(producer, in_producer.epoch)) return DECLINED;
         if (batch.attributes & BATCH_CONTROL && !is_valid_commit(producer, &batch, must_raise_epoch)) return DECLINED;
     }
     Outcome outcome = store(log, producer, &batch, &plan);

@@ -4,7 +4,15 @@ from pathlib import Path
 
 import pytest
 
+from corral.kafka.metadata.internal_topics import OFFSETS
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.groups import FindCoordinatorRequest
+from corral.kafka.protocol.messages.transactions import (
+    TxnOffsetCommitRequest,
+    TxnOffsetCommitRequestPartition,
+    TxnOffsetCommitRequestTopic,
+    WritableTxnMarker,
+)
 from corral.kafka.records.batch import TRANSACTIONAL
 from corral.kafka.server.produce.transaction_admission import TransactionAdmission
 from tests.support.kafka.batch_requests import request_of
@@ -70,3 +78,30 @@ async def test_a_wide_request_verifies_each_batch_in_the_turn_that_appends_it(tm
         assert codes(await client.ask(transactional(count), 9)) == [0] * count
         assert not unverified
         assert max(map(len, questions[1:])) < count / 2
+
+
+@pytest.mark.real_time
+@pytest.mark.parametrize(("marker_epoch", "code"), [(1, ErrorCode.NONE), (2, ErrorCode.INVALID_PRODUCER_EPOCH)])
+async def test_offsets_are_refused_after_the_marker_of_their_transaction(
+    tmp_path: Path, monkeypatch, marker_epoch: int, code: ErrorCode
+) -> None:
+    """No marker would follow, so consumers would wait for stable offsets. Epoch 1 ends the previous transaction."""
+    questions = []
+    monkeypatch.setattr(TransactionAdmission, "_ask", lambda *arguments, adds: questions.append(arguments[-1]))
+    running = running_broker(tmp_path, offsets_topic_num_partitions=1)
+    async with running as services, await KafkaConnection.open(services) as client:
+        broker = services.broker
+        await client.create_topic("t")
+        await client.ask(FindCoordinatorRequest(key="g"), 1)
+        await until(lambda: not broker.groups.registry.error_for("g"))
+        topic = TxnOffsetCommitRequestTopic(name="t", partitions=[TxnOffsetCommitRequestPartition(committed_offset=7)])
+        commit = TxnOffsetCommitRequest(
+            transactional_id="x", group_id="g", producer_id=5, producer_epoch=1, topics=[topic]
+        )
+        number = client.send(commit, 5)
+        await until(lambda: questions)
+        abort = WritableTxnMarker(producer_id=5, producer_epoch=marker_epoch, transaction_version=2)
+        broker._transactions.markers.append(abort, [(OFFSETS, 0)], lambda _: None)
+        questions.pop()({})
+        assert (await client.receive(commit, 5, number)).topics[0].partitions[0].error_code == code
+        assert broker.groups.registry.find("g").offsets.is_stable("t", 0) == bool(code)

@@ -39,6 +39,9 @@ def append_admitted(
             if earlier is not None:
                 append_time = earlier.timestamp if header.has_log_append_time else -1
                 return Appended(earlier.first_offset, earlier.last_offset, append_time, True)
+        else:
+            # The marker of a transaction may overtake its offsets, which would then stay pending.
+            log.producers.check_epoch(header)
 
     if origin is Origin.CLIENT:
         _check_space(log)

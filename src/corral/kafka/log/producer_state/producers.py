@@ -137,12 +137,7 @@ class Producers:
                 raise _out_of_order(header, "is not the first of a producer that this partition does not know")
             return None
         if header.producer_epoch != producer.epoch:
-            if header.producer_epoch < producer.epoch:
-                raise AppendError(
-                    ErrorCode.INVALID_PRODUCER_EPOCH,
-                    f"Epoch {header.producer_epoch} of producer {header.producer_id} is older than its current epoch "
-                    f"{producer.epoch}",
-                )
+            self.check_epoch(header)
             if sequence:
                 raise _out_of_order(header, "is not the first of a new producer epoch")
         else:
@@ -161,6 +156,16 @@ class Producers:
                 f"Producer {header.producer_id} has an open transaction, but this batch does not belong to one",
             )
         return None
+
+    def check_epoch(self, header: BatchHeader) -> None:
+        """Raises AppendError if the producer of a batch is fenced."""
+        producer = self._by_id.get(header.producer_id)
+        if producer is not None and header.producer_epoch < producer.epoch:
+            raise AppendError(
+                ErrorCode.INVALID_PRODUCER_EPOCH,
+                f"Epoch {header.producer_epoch} of producer {header.producer_id} is older than its current epoch "
+                f"{producer.epoch}",
+            )
 
     def leaves_gap(self, header: BatchHeader) -> bool:
         """Whether a batch skips sequence numbers, as far as this partition remembers its producer."""

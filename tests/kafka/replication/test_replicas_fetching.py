@@ -266,10 +266,13 @@ def test_a_follower_has_records_only_when_they_are_as_safe_as_flush_messages_ask
     write(cluster, 1, b"a")
     cluster.loop.run(1000)
     assert (log_of(cluster, 2).end_offset, log_of(cluster, 1).high_watermark) == (1, 0)
+    cluster.lead(1, 1, (1, 2), replicas=(1, 2))
+    cluster.loop.run(1000)
+    assert log_of(cluster, 1).high_watermark == 0
     flushes[-1].flush()
     cluster.brokers[2].replicas.log_flushed(flushes[-1])
     cluster.loop.run(1000)
-    assert_equal(cluster, 1, 2)
+    assert log_of(cluster, 1).high_watermark == log_of(cluster, 2).high_watermark == 1
     cluster.close()
 
 

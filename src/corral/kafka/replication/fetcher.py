@@ -159,6 +159,9 @@ class Fetcher:
             self._truncate(partition, partition_log.high_watermark, reason)
         elif not partition_log.synced.has_cut:
             self._truncate(partition, partition_log.end_offset, "the last truncation is not synced yet")
+        elif partition_log.acknowledged_end < partition_log.end_offset:
+            # A sync is running. The fetch offset would tell the leader that it has ended.
+            self._hold(partition, _FIRST_PAUSE_MS, is_urgent=is_urgent)
         else:
             self._resume(partition, is_urgent=is_urgent)
 
@@ -380,9 +383,12 @@ class Fetcher:
         self._leave_out(key)
         self._paused[key] = partition, self._loop.call_later(pause_ms / 1000, self._end_pause, key, is_urgent)
 
-    def _written(self, _: ErrorCode) -> None:
+    def _written(self, code: ErrorCode) -> None:
         self._unwritten -= 1
-        if not self._unwritten:
+        if code:
+            # The partition is not synced, but has another role. It leaves this fetcher before the next turn.
+            self._loop.call_soon(self._fetch)
+        elif not self._unwritten:
             self._fetch()
 
     def _new_backoff(self) -> Backoff:

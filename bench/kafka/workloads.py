@@ -27,6 +27,7 @@ class Workload:
 WORKLOADS = {
     "p12": Workload("12 partitions, 10,000 records/s", 12, 10_000),
     "p100": Workload("100 partitions, 10,000 records/s", 100, 10_000),
+    "light": Workload("100 partitions, 500 records/s", 100, 500),
     "lz4": Workload("100 partitions, lz4, 10,000 records/s", 100, 10_000, compression="lz4"),
     "groups": Workload("24 partitions, 8 groups, 2,000 records/s", 24, 2000, groups=8),
     "commit": Workload("3 groups with `commitSync`, 2,000 records/s", 12, 2000, groups=3, commit_sync=True),
@@ -110,6 +111,7 @@ OTHERS = (
     *("commit+rdkafka", "transactions+rdkafka", "p100+acl"),
     *(f"{name}+production" for name in ("p12", "lz4", "groups", "commit", "transactions", "flat-out", "thirty")),
     *("p100+rdkafka+production", "transactions+cluster", "flat-out+cluster", "p100+cluster+production"),
+    *("light+cluster", "light+cluster+production"),
 )
 CORES = ("flat-out", "flat-out+tls", "zstd", "three-groups+tls", "encrypted", "thirty+tls", "thirty+prepared+tls")
 

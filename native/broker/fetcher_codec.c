@@ -47,7 +47,8 @@ void write_incremental_body(WireWriter *writer, PyObject *fetcher, int version, 
         writer->has_failed = true;
         return;
     }
-    int64_t replica_id = int_field(replica, 0), replica_epoch = int_field(replica, 1);
+    int64_t replica_id = int_field(replica, REPLICA_BROKER_ID),
+            replica_epoch = int_field(replica, REPLICA_BROKER_EPOCH);
     if (version < FETCH_REPLICA_STATE_SINCE) write_int32(writer, replica_id);
     write_int32(writer, int_field(limits, LIMITS_MAX_WAIT_MS));
     write_int32(writer, int_field(limits, LIMITS_BYTES_MIN));
@@ -135,8 +136,8 @@ int unpack_fetched_list(PyObject *tuples, FetchedList *list) {
         fetched->start_offset = int_field(tuple, RECORDS_START_OFFSET);
         if (diverging == Py_None) continue;
         fetched->has_diverged = true;
-        fetched->diverging_epoch = int_field(diverging, 0);
-        fetched->diverging_end_offset = int_field(diverging, 1);
+        fetched->diverging_epoch = int_field(diverging, DIVERGING_EPOCH);
+        fetched->diverging_end_offset = int_field(diverging, DIVERGING_END_OFFSET);
     }
     return 0;
 }

@@ -4,8 +4,6 @@
 #include "broker/fetch_sessions.h"
 #include "broker/producer_state.h"
 
-enum { WAIT_OFFSET, WAIT_DONE }; /* an item of `Partition._unreplicated` */
-
 /* The value for a key in the dictionary that an attribute holds. A new reference; NULL perhaps with an exception. */
 static PyObject *find_in(PyObject *object, PyObject *attribute, PyObject *key) {
     PyObject *dict = PyObject_GetAttr(object, attribute);
@@ -59,9 +57,9 @@ static int acknowledge(PyObject *waiting, int64_t end_offset) {
     while (PyObject_Size(waiting) > 0) {
         PyObject *wait = PySequence_GetItem(waiting, 0);
         if (!wait) return -1;
-        bool is_due = int_field(wait, WAIT_OFFSET) <= end_offset;
+        bool is_due = int_field(wait, WAITER_OFFSET) <= end_offset;
         bool has_failed = is_due && (drop_result(PyObject_CallMethodNoArgs(waiting, names.popleft)) < 0 ||
-                                     call_done(FIELD(wait, WAIT_DONE)) < 0);
+                                     call_done(FIELD(wait, WAITER_DONE)) < 0);
         Py_DECREF(wait);
         if (!is_due || has_failed) return has_failed ? -1 : 0;
     }

@@ -15,9 +15,6 @@ enum {
     LONG_WRITE_BYTES = 64 << 10,
 };
 
-/* Fields of `LargestTimestamp`, and of an entry of the time index. */
-enum { TIMESTAMP, OFFSET };
-
 /* `OpenFiles.used`. Once for each index entry is often enough to keep a busy file open. */
 static int mark_used(PyObject *segment) {
     PyObject *files = SLOT(segment, in_segment.files);
@@ -38,7 +35,7 @@ static int64_t last_timestamp(PyObject *index) {
     PyObject *recent = SLOT(index, in_index.recent), *last = SLOT(index, in_index.last);
     Py_ssize_t size = PyByteArray_GET_SIZE(recent);
     if (size) return (int64_t)get64((uint8_t *)PyByteArray_AS_STRING(recent) + size - TIME_ENTRY_BYTES);
-    return last == Py_None ? -1 : int_field(last, TIMESTAMP);
+    return last == Py_None ? -1 : int_field(last, INDEX_ENTRY_KEY);
 }
 
 bool plan_segment(PyObject *segment, SegmentPlan *plan) {
@@ -190,18 +187,18 @@ static int append_entry(PyObject *index, Py_ssize_t entry_bytes, int64_t first, 
 /* `Segment.add_index_entries` */
 static int add_index_entries(PyObject *segment, int64_t last_offset, int64_t position) {
     PyObject *time_index = SLOT(segment, in_segment.time_index), *largest = SLOT(segment, in_segment.largest);
-    int64_t base_offset = int_in(segment, in_segment.base_offset), timestamp = int_field(largest, TIMESTAMP);
+    int64_t base_offset = int_in(segment, in_segment.base_offset), timestamp = int_field(largest, LARGEST_TIMESTAMP);
     PyObject *offset_index = SLOT(segment, in_segment.offset_index);
     if (append_entry(offset_index, OFFSET_ENTRY_BYTES, last_offset - base_offset, position) < 0) return -1;
     if (timestamp <= last_timestamp(time_index)) return 0;
-    return append_entry(time_index, TIME_ENTRY_BYTES, timestamp, int_field(largest, OFFSET) - base_offset);
+    return append_entry(time_index, TIME_ENTRY_BYTES, timestamp, int_field(largest, LARGEST_OFFSET) - base_offset);
 }
 
 int note_in_segment(PyObject *log, PyObject *segment, const RecordBatch *batch) {
     int64_t position = int_in(segment, in_segment.size), last_offset = last_offset_of(batch);
     if (set_number(segment, in_segment.size, position + batch->size) < 0) return -1;
     if (set_number(segment, in_segment.next_offset, last_offset + 1) < 0) return -1;
-    if (batch->max_timestamp > int_field(SLOT(segment, in_segment.largest), TIMESTAMP)) {
+    if (batch->max_timestamp > int_field(SLOT(segment, in_segment.largest), LARGEST_TIMESTAMP)) {
         PyObject *largest = NAMED_TUPLE(broker.largest_timestamp, INT(batch->max_timestamp), INT(last_offset));
         if (set_slot(segment, in_segment.largest, untracked(largest)) < 0) return -1;
     }

@@ -86,8 +86,7 @@ def test_c_reads_tuples_at_declared_positions():
         if position not in declared
     }
     built_in_c = {"ended", "ends", "item", "parts", "state", "topic"}
-    numbered_in_c = {"diverging", "replica", "OFFSET", "TIMESTAMP", "WAIT_DONE", "WAIT_OFFSET"}
-    assert undeclared <= built_in_c | numbered_in_c, 'name the items in Python: Annotated[int, "C: PACKET_ZXID"]'
+    assert undeclared <= built_in_c, 'name the items in Python: Annotated[int, "C: PACKET_ZXID"]'
 
 
 def test_a_tuple_with_an_unnamed_item_is_refused():

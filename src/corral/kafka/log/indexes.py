@@ -15,7 +15,7 @@ import os
 import struct
 import zlib
 from pathlib import Path
-from typing import Final
+from typing import Annotated, Final
 
 from corral.kafka.log.files import OFFSET_INDEX, TIME_INDEX, file_name
 from corral.system.disk import cold_reads
@@ -27,6 +27,8 @@ _MEMORY_ENTRIES: Final = 128
 """An index writes to its file when it has this many new entries in memory, or up to half as many more."""
 _BLOCK_ENTRIES: Final = 256
 """The last steps of a search read this many entries at once."""
+
+_Entry = tuple[Annotated[int, "C: INDEX_ENTRY_KEY"], Annotated[int, "C: INDEX_ENTRY_VALUE"]]
 
 
 @shared_with_c("in_index")
@@ -70,7 +72,7 @@ class IndexFile:
         # Partitions that fill at the same pace would otherwise all write their indexes during one request.
         spread = zlib.crc32(os.fsencode(directory.name + self.ending))
         self._memory_entries: Shared[int] = _MEMORY_ENTRIES + spread % (_MEMORY_ENTRIES // 2)
-        self._last: Shared[tuple[int, int] | None] = None
+        self._last: Shared[_Entry | None] = None
         self._block: Shared[bytes] = b""
         """The piece of the file in which the last search has ended: a consumer's next search mostly ends there, too."""
         self._block_start = 0

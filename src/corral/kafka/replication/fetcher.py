@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 from corral.kafka.log.errors import AppendError
 from corral.kafka.log.truncation import Truncation
@@ -40,6 +40,8 @@ if TYPE_CHECKING:
     from corral.system.native import Threads
 
 log = logging.getLogger(__name__)
+
+_Identity = tuple[Annotated[int, "C: REPLICA_BROKER_ID"], Annotated[int, "C: REPLICA_BROKER_EPOCH"]]
 
 _LATEST: Final = -1
 _EARLIEST: Final = -2
@@ -96,7 +98,7 @@ class Fetcher:
         links: Links,
         leader: int,
         settings: ReplicationSettings,
-        identity: Callable[[], tuple[int, int]],
+        identity: Callable[[], _Identity],
         clock: Clock,
         loop: asyncio.AbstractEventLoop,
         quota: ReplicationQuota,
@@ -112,7 +114,7 @@ class Fetcher:
             settings.replica_fetch_response_max_bytes,
             settings.replica_fetch_max_bytes,
         )
-        self._identity: Shared[Callable[[], tuple[int, int]]] = identity
+        self._identity: Shared[Callable[[], _Identity]] = identity
         self._clock = clock
         self._loop = loop
         self._quota: Shared[ReplicationQuota] = quota
@@ -472,7 +474,7 @@ class Fetchers:
         self,
         links: Links,
         settings: ReplicationSettings,
-        identity: Callable[[], tuple[int, int]],
+        identity: Callable[[], _Identity],
         clock: Clock,
         loop: asyncio.AbstractEventLoop,
         quota: ReplicationQuota,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Collection, Iterable
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Annotated, Final, Protocol
 
 from corral.kafka.log.append.leader_append import append_admitted, append_admitted_copy
 from corral.kafka.log.partition_log import Appended, Origin, PartitionLog, Slice
@@ -33,6 +33,7 @@ ALL_REPLICAS: Final = -1
 _CLIENT: Final = Origin.CLIENT
 
 Done = Callable[[ErrorCode], None]
+_Waiter = tuple[Annotated[int, "C: WAITER_OFFSET"], Annotated[Done, "C: WAITER_DONE"]]
 
 
 class Watcher(Protocol):
@@ -122,9 +123,9 @@ class Partition:
         self._watchers: Shared[dict[Watcher, None]] = {}
         self._end_watchers: Shared[dict[Watcher, None]] = {}
         self._start_watchers: dict[Watcher, None] = {}
-        self._unreplicated: Shared[deque[tuple[int, Done]]] = deque()
+        self._unreplicated: Shared[deque[_Waiter]] = deque()
         """Producers that wait for the high watermark to reach an offset. The offsets ascend."""
-        self._unwritten: deque[tuple[int, Done]] = deque()
+        self._unwritten: deque[_Waiter] = deque()
         """Producers that wait for this replica's disk."""
 
     def __repr__(self) -> str:
@@ -531,7 +532,7 @@ def _notify(watchers: Iterable[Watcher]) -> None:
         watcher.partition_changed()
 
 
-def _answer(producers: deque[tuple[int, Done]], end_offset: int) -> None:
+def _answer(producers: deque[_Waiter], end_offset: int) -> None:
     """Answer the producers that wait for nothing after ``end_offset``."""
     while producers and producers[0][0] <= end_offset:
         producers.popleft()[1](ErrorCode.NONE)

@@ -330,6 +330,10 @@ class PartitionLog:
         end_offset = self.end_offset
         try:
             append_replicated(self, memoryview(batches), now_ms, leader_epoch)
+        except AppendError:
+            # The batches before the bad one stay, and the fetcher waits for their sync.
+            self.flush_if_due()
+            raise
         except (StorageError, OSError) as error:
             raise self.disk_failed(error, "write to the log") from error
         if self.end_offset > end_offset:

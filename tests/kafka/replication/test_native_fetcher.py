@@ -75,7 +75,7 @@ class Leader:
 
     def respond(self) -> None:
         results = [self.result(index) for index in self.rng.sample(range(PARTITIONS), self.rng.randrange(4))]
-        topic_id = bytes(range(16)) if self.rarely() else TOPIC_ID
+        topic_id = b"x" * 16 if self.rarely() else TOPIC_ID
         self.session_id += self.rarely()
         response = messages.FetchResponse(
             error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND if self.rarely() else 0,

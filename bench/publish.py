@@ -19,7 +19,7 @@ _README_ROWS = (
     ("ZooKeeper", "failover", "killed", ("outage_ms",)),
     ("Kafka", "messaging", "p100", ("cpu_us",)),
     ("Kafka", "messaging", "transactions", ("records_s",)),
-    ("Kafka", "messaging", "flat-out+production", ("records_s",)),
+    ("Kafka", "cores", "thirty+tls", ("busiest_us",)),
 )
 """Service, measurement, load and metrics. Among them is a load with which Apache is faster."""
 

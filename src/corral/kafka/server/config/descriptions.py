@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from importlib import resources
+from pathlib import Path
 
 from corral.kafka.metadata.topic_configs import BROKER_KEYS
 
@@ -11,7 +11,7 @@ from corral.kafka.metadata.topic_configs import BROKER_KEYS
 @functools.cache
 def descriptions() -> dict[str, str]:
     """The settings of topics, groups and brokers that have an effect, by key."""
-    text = resources.files(__package__).joinpath("descriptions.tsv").read_text("utf-8")
+    text = Path(__file__).with_name("descriptions.tsv").read_text("utf-8")
     found = dict(line.split("\t") for line in text.splitlines())
     defaults = {
         key.name: f"The value of {topic_key} for topics that do not set it. {found[topic_key]}"

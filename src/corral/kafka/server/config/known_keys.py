@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import enum
 import functools
-from importlib import resources
+from pathlib import Path
 from typing import Final, NamedTuple
 
 _NO_DEFAULT: Final = "\\N"
@@ -45,7 +45,7 @@ class KnownKey(NamedTuple):
 @functools.cache
 def known_keys() -> dict[str, KnownKey]:
     """All keys, by name."""
-    text = resources.files(__package__).joinpath("kafka_keys.tsv").read_text("utf-8")
+    text = Path(__file__).with_name("kafka_keys.tsv").read_text("utf-8")
     keys = {}
     for line in text.splitlines():
         name, kind, default, scope = line.split("\t")

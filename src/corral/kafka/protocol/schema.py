@@ -16,6 +16,7 @@ and bytes, which a peer that does not know the number skips.
 
 from __future__ import annotations
 
+import functools
 import struct
 import sys
 from collections.abc import Callable
@@ -31,6 +32,7 @@ _NO_VERSION: Final = range(0)
 _VERSION_MAX: Final = 32767
 
 
+@functools.cache  # Thousands of fields share a few dozen ranges.
 def parse_versions(text: str) -> range:
     """The versions that ``"3"``, ``"0-4"``, ``"2+"`` or ``"none"`` stands for."""
     if text == "none":

@@ -6,7 +6,6 @@ the mount ids of ``/proc`` are reused, so they cannot show the second case.
 
 from __future__ import annotations
 
-import ctypes
 import os
 import struct
 from pathlib import Path
@@ -70,6 +69,9 @@ def _superblock(kind: str, device: int) -> str:
 
 def _unique_mount(descriptor: int) -> str:
     """The mount id that Linux 6.8 and later never reuse. A new container has a new one."""
+    # Imported here because a broker on ext4 or XFS needs less memory without it. Others get here at their start.
+    import ctypes
+
     statx = getattr(ctypes.CDLL(None), "statx", None)
     result = ctypes.create_string_buffer(_STATX.size)
     if statx is None or statx(descriptor, b"", _AT_EMPTY_PATH, _STATX_MNT_ID_UNIQUE, result) != 0:

@@ -32,6 +32,7 @@ PyMODINIT_FUNC PyInit__native(void) {
         add_flush,
         add_forwarding,
         add_frames,
+        add_checksums,
         add_huge_pages,
         add_journal,
         add_key_offsets,

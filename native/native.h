@@ -128,6 +128,7 @@ int add_fetcher_codec(PyObject *module);
 int add_flush(PyObject *module);
 int add_forwarding(PyObject *module);
 int add_frames(PyObject *module);
+int add_checksums(PyObject *module);
 int add_huge_pages(PyObject *module);
 int add_journal(PyObject *module);
 int add_key_offsets(PyObject *module);

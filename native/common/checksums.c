@@ -3,7 +3,7 @@
 
 #include <string.h>
 
-enum { LONG_DATA = 400 };
+enum { LONG_DATA = 400, WITHOUT_GIL_BYTES = 1 << 20 };
 
 typedef uint32_t Tables[8][256];
 
@@ -117,12 +117,14 @@ __attribute__((target("sse4.2"))) static uint32_t by_instruction(uint32_t crc, c
 }
 #endif
 
-uint32_t crc32c(const uint8_t *data, size_t size) {
+static uint32_t continue_crc32c(uint32_t crc, const uint8_t *data, size_t size) {
 #if defined(__x86_64__)
-    if (has_instruction) return ~by_instruction(~0u, data, size);
+    if (has_instruction) return ~by_instruction(~crc, data, size);
 #endif
-    return ~by_tables(for_crc32c, ~0u, data, size);
+    return ~by_tables(for_crc32c, ~crc, data, size);
 }
+
+uint32_t crc32c(const uint8_t *data, size_t size) { return continue_crc32c(0, data, size); }
 
 int extend_crc32(const uint8_t *data, size_t size, uint32_t *crc) {
 #if defined(__x86_64__)
@@ -156,6 +158,34 @@ int adler32_of(PyObject *data, uint32_t *checksum) {
     Py_DECREF(result);
     return PyErr_Occurred() ? -1 : 0;
 }
+
+static PyObject *extend_crc32c(PyObject *module, PyObject *args) {
+    (void)module;
+    unsigned int crc;
+    Py_buffer data;
+    if (!PyArg_ParseTuple(args, "Iy*", &crc, &data)) return NULL;
+    PyThreadState *state = data.len >= WITHOUT_GIL_BYTES ? PyEval_SaveThread() : NULL;
+    crc = continue_crc32c(crc, data.buf, (size_t)data.len);
+    if (state) PyEval_RestoreThread(state);
+    PyBuffer_Release(&data);
+    return PyLong_FromUnsignedLong(crc);
+}
+
+static PyObject *has_crc32c_instruction(PyObject *module, PyObject *unused) {
+    (void)module, (void)unused;
+#if defined(__x86_64__)
+    if (has_instruction) Py_RETURN_TRUE;
+#endif
+    Py_RETURN_FALSE;
+}
+
+static PyMethodDef methods[] = {
+    {"extend_crc32c", extend_crc32c, METH_VARARGS, "extend_crc32c(crc, data): the CRC-32C after further bytes."},
+    {"has_crc32c_instruction", has_crc32c_instruction, METH_NOARGS, "Whether CRC-32C uses a CPU instruction."},
+    {NULL},
+};
+
+int add_checksums(PyObject *module) { return PyModule_AddFunctions(module, methods); }
 
 int prepare_checksums(void) {
     fill(for_crc32, 0xEDB88320u);

@@ -11,6 +11,7 @@ import tomllib
 
 import grimp
 
+from corral.system.native import NATIVE
 from tests.support.paths import REPOSITORY
 
 
@@ -101,9 +102,20 @@ def test_a_member_does_without_what_it_has_no_use_for() -> None:
     """Each of them would cost every server a megabyte, and a good part of its time to start."""
     modules = "corral.cli.main, corral.cli.servers.server, corral.zookeeper.quorum.peer"
     heavy = ("http", "xml", "email", "rich", "prompt_toolkit", "multiprocessing", "corral.client", "corral.recipes")
+    assert _loaded_with(modules, heavy) == []
+
+
+def test_a_broker_does_without_what_it_has_no_use_for() -> None:
+    heavy: tuple[str, ...] = ("ctypes", "importlib.resources", "cramjam", "cryptography", "re2", "corral.zookeeper")
+    if NATIVE is not None and NATIVE.has_crc32c_instruction():
+        heavy += ("google_crc32c",)
+    assert _loaded_with("corral.cli.main, corral.cli.servers.broker", heavy) == []
+
+
+def _loaded_with(modules: str, heavy: tuple[str, ...]) -> list[str]:
     command = f"import sys, {modules}; print(*(name for name in {heavy} if name in sys.modules))"
     done = subprocess.run([sys.executable, "-c", command], cwd=REPOSITORY, capture_output=True, text=True, check=True)
-    assert done.stdout.split() == []
+    return done.stdout.split()
 
 
 def test_the_list_of_commands_imports_none_of_them() -> None:

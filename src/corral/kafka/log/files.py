@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from typing import TYPE_CHECKING, Final, Protocol
 
-import google_crc32c
-
+from corral.kafka.records.checksum import crc32c
 from corral.system.disk import cold_reads
 from corral.system.disk.open_files import descriptor_limit, is_reserved, reserve_size
 from corral.system.errors import DiskError, StorageError
@@ -94,7 +93,7 @@ class OpenFile:
         crc = 0
         while start < end:
             data = self.read(start, min(_CHUNK_BYTES, end - start))
-            crc = google_crc32c.extend(crc, data)
+            crc = crc32c(data, crc)
             start += len(data)
         return crc
 

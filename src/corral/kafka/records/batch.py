@@ -26,9 +26,8 @@ import struct
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-import google_crc32c
-
 from corral.kafka.protocol.primitives import ProtocolError
+from corral.kafka.records.checksum import crc32c
 from corral.kafka.records.compression import Codec, compress, decompress
 from corral.system.disk.filesystem import Data
 from corral.system.native import shared_with_c
@@ -125,8 +124,7 @@ class Record(NamedTuple):
 def checksum(batch: bytes | bytearray | memoryview) -> int:
     """The CRC-32C that the batch should have."""
     # The library copies nothing, but takes only objects that are contiguous.
-    value: int = google_crc32c.value(memoryview(batch)[CRC_START:])
-    return value
+    return crc32c(memoryview(batch)[CRC_START:])
 
 
 def pack_batch(header: BatchHeader, body: Data) -> bytearray:

@@ -8,9 +8,8 @@ from collections import OrderedDict
 from itertools import islice
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-import google_crc32c
-
 from corral.kafka.log.files import OpenFile
+from corral.kafka.records.checksum import crc32c
 from corral.kafka.tiers.contents import DESCRIPTION, RECORDS, Description
 from corral.kafka.tiers.stores import StoreError
 from corral.system.disk.open_files import descriptor_limit
@@ -243,7 +242,7 @@ class Downloads:
     def _read_piece(self, name: str, description: Description, number: int) -> PieceFile:
         position, size = description.extent(number)
         data = self._store.get(name + RECORDS, position, size)
-        if len(data) != size or google_crc32c.value(data) != description.pieces[number].crc:
+        if len(data) != size or crc32c(data) != description.pieces[number].crc:
             raise StoreError(f"{name}{RECORDS} is damaged: its bytes from {position} on have another checksum")
         return PieceFile(self._directory, data)
 

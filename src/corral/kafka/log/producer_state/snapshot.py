@@ -10,9 +10,8 @@ import struct
 from pathlib import Path
 from typing import Final
 
-import google_crc32c
-
 from corral.kafka.log.producer_state.producers import SEQUENCES, Producer, Producers, WrittenBatch
+from corral.kafka.records.checksum import crc32c
 from corral.system.errors import DiskError, StorageError
 
 _HEAD: Final = struct.Struct(">hIi")
@@ -39,7 +38,7 @@ def encode(producers: Producers) -> bytes:
             producer.coordinator_epoch,
             -1 if producer.transaction_start is None else producer.transaction_start,
         )
-    return struct.pack(">hI", VERSION, google_crc32c.value(bytes(body))) + body
+    return struct.pack(">hI", VERSION, crc32c(bytes(body))) + body
 
 
 def read(path: Path) -> Producers:
@@ -58,7 +57,7 @@ def decode(data: bytes, path: Path) -> Producers:
     version, crc, count = _HEAD.unpack_from(data)
     if version != VERSION:
         raise StorageError(f"producer snapshots of version {version} are not supported", path)
-    if google_crc32c.value(data[_CRC_END:]) != crc or len(data) != _HEAD.size + count * _ENTRY.size:
+    if crc32c(data[_CRC_END:]) != crc or len(data) != _HEAD.size + count * _ENTRY.size:
         raise StorageError("the producer snapshot is damaged", path)
     found = []
     for entry in _ENTRY.iter_unpack(data[_HEAD.size :]):

@@ -45,6 +45,8 @@ def measure(bench: Bench) -> list[Section]:
         runner = Runner(bench, clients)
         for _, group in groupby(sorted(cases, key=setup), key=setup):
             sharing = list(group)
+            if len(sides) > 1 and not any(side.is_jvm for side in sides):
+                runner.warm_clients(sides[0], sharing)
             with ExitStack() as running:
                 clusters = [running.enter_context(runner.warm_cluster(side, sharing[0])) for side in sides]
                 measured += [results.keep(bench, runner.compare(case, clusters)) for case in sharing]
@@ -74,6 +76,13 @@ class Runner:
                     with self._topic(cluster, workload) as topic:
                         self._run(cluster, topic, workload, "java", case.protocol, seconds)
             yield cluster
+
+    def warm_clients(self, side: BrokerSide, cases: list[Case]) -> None:
+        """On brokers that are not measured. A cold client sends a burst, which raises the first side's memory."""
+        with self.warm_cluster(side, cases[0]) as cluster:
+            for case in cases:
+                with self._topic(cluster, case.workload) as topic:
+                    self._run(cluster, topic, case.workload, case.client, case.protocol, self._bench.warm_up_s)
 
     def compare(self, case: Case, clusters: list[BrokerCluster]) -> Result:
         """The sides take turns. Round 0 is not measured: it warms up the JVMs, also that of the clients."""

@@ -95,6 +95,8 @@ class ServerFacts:
     filters_gap: int = 0
     applied_gap: int = 0
     """What :attr:`Position.gap` would be for today's binlog filters, and for today's ``gtid_slave_pos``."""
+    sizes: Mapping[str, int] = field(default_factory=dict)
+    """The bytes of each file; 0 if the server cannot open it."""
     created_s: Mapping[str, int] = field(default_factory=dict)
     """When the checkpoint's files were created. On another server also the oldest file, if it is needed."""
     gtids_at: Mapping[tuple[str, int], str] = field(default_factory=dict)
@@ -148,6 +150,8 @@ def may_continue(checkpoint: Resumption, facts: ServerFacts) -> Continuation:
             # MariaDB reports a purge itself, when it is asked for the log.
             warnings += [] if is_same else _check_applied(position, facts, facts.domains)
             warnings += _check_copied(position, facts, facts.domains, is_same=is_same)
+        if is_same and start.file_created:
+            _check_not_truncated(position, facts)
     latest_s, node = max(start.latest_s, facts.now_s), facts.galera.node
     start = replace(start, file_created=evidence.file_created, latest_s=latest_s, resets=facts.resets, node=node, gap=0)
     return Continuation(start, warnings)
@@ -307,6 +311,16 @@ def _has_logged(transaction: str, facts: ServerFacts) -> bool:
     if facts.domains is not None and ":" not in transaction:
         return facts.domains.has_logged(transaction)
     return facts.end.has(transaction, is_mariadb=False)
+
+
+def _check_not_truncated(position: Position, facts: ServerFacts) -> None:
+    """A server that has lost the end of its log uses those GTIDs again, in the new file that each start begins."""
+    if position.server == facts.end.server and 0 < (size := facts.sizes.get(position.file, 0)) < position.offset:
+        raise lacks(
+            f"{position.file} was read up to {position.offset} and now ends at {size}, as after a power failure"
+            " without sync_binlog=1, or a restore of its disk",
+            facts.end,
+        )
 
 
 def _check_mysql(position: Position, facts: ServerFacts) -> None:

@@ -104,11 +104,12 @@ def creation_time(source: Source, file: str, replica_id: int) -> int:
 
 def _read_server(source: Source, now_s: int) -> ServerFacts:
     status = dict(source.query("SHOW GLOBAL STATUS WHERE variable_name IN ('Com_reset', 'Uptime')"))
-    is_mariadb, end = source.server.is_mariadb, source.log_end()
+    is_mariadb, end, sizes = source.server.is_mariadb, source.log_end(), source.log_files()
     return ServerFacts(
         # For the GTIDs at exactly this offset, MariaDB would read the whole file.
         end=replace(end, gtids=",".join(_gtids(source, "gtid_binlog_pos"))) if is_mariadb else end,
-        files=tuple(source.log_files()),
+        files=tuple(sizes),
+        sizes=sizes,
         now_s=now_s,
         started_s=now_s - int(status[b"Uptime"]),
         resets=int(status[b"Com_reset"]),

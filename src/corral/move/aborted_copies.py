@@ -6,22 +6,24 @@ The next run copies these records again. A consumer with ``read_uncommitted`` ge
 from __future__ import annotations
 
 import asyncio
+from contextlib import aclosing
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.admin.offsets import offset_ranges
-from corral.kafka.admin.single_records import aborted_of, fetch_batches
-from corral.kafka.client.errors import ClientError, check
+from corral.kafka.client.errors import ClientError
+from corral.kafka.client.reading.fetch import ReadOptions
+from corral.kafka.client.reading.walking import read_chunks
 from corral.kafka.copying.errors import CopyError
 from corral.kafka.copying.reading import read_state
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import NO_PRODUCER
 from corral.kafka.records.fetched import AbortedTransactions, whole_batches
-from corral.kafka.records.legacy import upgrade
 from corral.move.state import NEEDS_READ_COMMITTED, PRODUCER, WORKER, copiers_of, is_copying
 
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping
 
+    from corral.kafka.client.reading.fetch import Fetched
     from corral.kafka.copying.client import CopyClient
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.checkpoints.ranges import OffsetMap
@@ -75,20 +77,23 @@ async def describe_aborted_copies(
 
 
 async def _has_aborted(cluster: CopyClient, partition: TopicPartition, offsets: range, copiers: Container[int]) -> bool:
-    """Reads the batches that every other reader passes over. It waits for open transactions, without a limit."""
-    position, backoff = offsets.start, cluster.backoff()
-    while position < offsets.stop:
-        before, leader = position, await cluster.broker(await cluster.leader_id(partition))
-        response = await fetch_batches(leader, {partition: position}, isolation_level=1)
-        check(response.error_code)
-        for data in (data for topic in response.responses for data in topic.partitions):
-            check(data.error_code)
-            records, transactions = upgrade(bytes(data.records or b"")), AbortedTransactions(aborted_of(data))
-            for start, header in whole_batches(records):
-                is_aborted = transactions.hides(records[start : start + header.size], header) and not header.is_control
-                if is_aborted and header.record_count and header.producer_id in copiers:
-                    return True
-                position = max(position, header.last_offset + 1)
-        if position == before:
-            await asyncio.sleep(backoff.next())
+    """Looks at the batches that every other tool passes over. It waits for open transactions."""
+
+    async def aborted_producers(fetched: Fetched) -> list[int]:
+        transactions = AbortedTransactions(fetched.aborted)
+        return [
+            header.producer_id
+            for start, header in whole_batches(fetched.data)
+            if transactions.hides(fetched.data[start : start + header.size], header)
+            and header.record_count
+            and not header.is_control
+        ]
+
+    options = ReadOptions(until={partition: offsets.stop})
+    async with aclosing(
+        read_chunks(cluster, partition, offsets.start, aborted_producers, options, settled=True)
+    ) as chunks:
+        async for chunk in chunks:
+            if any(producer in copiers for producer in chunk.batches):
+                return True
     return False

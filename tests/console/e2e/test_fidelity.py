@@ -14,10 +14,11 @@ from confluent_kafka import Producer
 
 from corral import sync
 from corral.console.clusters import Place
-from corral.kafka.admin.single_records import fetch_records, produce_record
+from corral.kafka.admin.single_records import produce_record
 from corral.kafka.client.blocking import run_blocking
 from corral.kafka.client.client import KafkaClient
 from corral.kafka.client.properties import ClientProperties
+from corral.kafka.client.reading.walking import fetch_record
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.records.batch import Record
 from corral.schemas.registry import register
@@ -119,7 +120,7 @@ def test_send_again_changes_only_what_was_edited(broker, url, page):
     replace_in(dialog.get_by_label("Headers"), "trace=1", "trace=2")
     dialog.get_by_role("button", name="Write").click()
     page.get_by_text("Written to partition 0 at offset 1").wait_for()
-    _, again = request(broker, fetch_records, TopicPartition("json", 0), 0)
+    again = request(broker, fetch_record, TopicPartition("json", 0), 1)
     assert (again.key, again.value) == (b"a\r\nb", value.replace(b"Ada", b"Bo"))
     assert list(again.headers) == [*headers[:3], ("trace", b"2")]
 

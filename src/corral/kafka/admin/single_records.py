@@ -8,7 +8,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.kafka.client.errors import ClientError, check
-from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import (
     FetchPartition,
     FetchPartitionData,
@@ -21,11 +20,8 @@ from corral.kafka.protocol.messages.data import (
     ProduceResponse,
     TopicProduceData,
 )
-from corral.kafka.protocol.primitives import ProtocolError
-from corral.kafka.records.batch import Record, build_batch, read_records
+from corral.kafka.records.batch import Record, build_batch
 from corral.kafka.records.compression import Codec
-from corral.kafka.records.fetched import whole_batches
-from corral.kafka.records.legacy import upgrade
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -104,27 +100,3 @@ async def produce_record(
     result = await produce_batch(leader, partition, build_batch([record], base_offset=0, codec=codec))
     check(result.error_code, result.error_message)
     return result.base_offset
-
-
-async def fetch_records(client: KafkaClient, partition: TopicPartition, offset: int) -> list[Record]:
-    """The records of the batch that has an offset, and of some later ones. Raises ClientError.
-
-    Header names keep their bytes. The offset is missing if retention or compaction has deleted its record.
-    """
-
-    async def attempt() -> bytes:
-        response = await fetch_batches(await _leader(client, partition), {partition: offset})
-        check(response.error_code)
-        (result,) = response.responses[0].partitions
-        if result.error_code != ErrorCode.OFFSET_OUT_OF_RANGE:
-            check(result.error_code)
-        return bytes(result.records or b"")
-
-    records: list[Record] = []
-    try:
-        data = upgrade(await client.retry(attempt))
-        for start, header in whole_batches(data):
-            records += read_records(data[start : start + header.size], header, errors="surrogateescape")
-    except ProtocolError as error:
-        raise ClientError(f"{partition} has a damaged batch at or after offset {offset}: {error}") from None
-    return records

@@ -123,7 +123,6 @@ class Record(NamedTuple):
 
 def checksum(batch: bytes | bytearray | memoryview) -> int:
     """The CRC-32C that the batch should have."""
-    # The library copies nothing, but takes only objects that are contiguous.
     return crc32c(memoryview(batch)[CRC_START:])
 
 

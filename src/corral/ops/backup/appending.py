@@ -9,9 +9,8 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.admin.single_records import fetch_records
 from corral.kafka.client.errors import BrokerError, UnavailableError
-from corral.kafka.client.reading.walking import walk
+from corral.kafka.client.reading.walking import fetch_record, walk
 from corral.kafka.copying.batches import stamp
 from corral.kafka.copying.errors import REFUSED
 from corral.kafka.protocol.errors import ErrorCode
@@ -115,7 +114,7 @@ class Appender:
 
     async def _is_hidden(self, offset: int) -> bool:
         """What is there although a consumer does not get it is a transaction's, and so not a restore's."""
-        return any(each.offset == offset for each in await fetch_records(self._client, self._partition, offset))
+        return await fetch_record(self._client, self._partition, offset) is not None
 
     def _check_absent(self) -> None:
         if self._absent:

@@ -12,7 +12,7 @@ from corral.kafka.client.properties import ClientProperties
 from corral.kafka.client.reading import fetch
 from corral.kafka.client.reading.events import OpenTransactionError, StalledError
 from corral.kafka.client.reading.fetch import ReadOptions, reading
-from corral.kafka.client.reading.walking import committed_records, walk
+from corral.kafka.client.reading.walking import committed_records, fetch_record, walk
 from corral.kafka.copying.reading import find_other
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.records.batch import Record
@@ -86,6 +86,23 @@ async def test_withheld_records_are_a_stall(kafka_broker, monkeypatch, fault):
         await produce_record(client, FIRST, RECORD)
         with pytest.raises(StalledError, match=r"t-0: .* has not sent offsets .* for 120 s"):
             await follow()
+
+
+async def test_a_withheld_record_does_not_count_as_deleted(kafka_broker, monkeypatch):
+    kafka_broker.create_topic("t", 1, retention_ms=-1)
+    faults = iter(["quota", "no records"])
+
+    async def withhold(response, results):
+        if (fault := next(faults, None)) == "quota":
+            response.responses = []
+        elif fault:
+            results[0].records = b""
+
+    change_responses(monkeypatch, withhold)
+    async with client_of(kafka_broker) as client:
+        await produce_record(client, FIRST, RECORD)
+        assert (await fetch_record(client, FIRST, 0)).value == RECORD.value
+        assert await fetch_record(client, FIRST, 1) is None
 
 
 async def test_an_open_transaction_ends_a_walk_unless_all_must_be_settled(kafka_broker, monkeypatch):

@@ -11,15 +11,13 @@ from confluent_kafka import Message
 
 from corral.kafka.client.reading.events import UnreadableError
 from corral.kafka.client.reading.fetch import ReadOptions
-from corral.kafka.client.reading.walking import read_chunks
+from corral.kafka.client.reading.walking import all_records, read_chunks
 from corral.kafka.protocol.partitions import TopicPartition
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
 
     from corral.kafka.client.client import KafkaClient
-    from corral.kafka.client.reading.fetch import Fetched
-    from corral.kafka.records.batch import Record
 
 _LOST: Final[Any] = [("\0", None)]
 """Stands for headers that could not be decoded. The library itself never returns this name."""
@@ -64,7 +62,7 @@ async def repair_headers(client: KafkaClient, records: Sequence[Message], needed
             doubtful.setdefault(partition_of(message), {})[message.offset() or 0] = message
     for partition, messages in doubtful.items():
         options = ReadOptions({partition: max(messages) + 1}, only_committed=False)
-        async with aclosing(read_chunks(client, partition, min(messages), _all_records, options)) as chunks:
+        async with aclosing(read_chunks(client, partition, min(messages), all_records, options)) as chunks:
             async for chunk in chunks:
                 for record in chunk.batches:
                     if record.offset in messages:
@@ -72,7 +70,3 @@ async def repair_headers(client: KafkaClient, records: Sequence[Message], needed
         for offset, message in messages.items():
             if message.headers() is _LOST:
                 raise UnreadableError(partition, f"offset {offset} was deleted while it was read")
-
-
-async def _all_records(fetched: Fetched) -> list[Record]:
-    return [record for _, records in fetched.decode(only_committed=False) for record in records]

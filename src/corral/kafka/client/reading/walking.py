@@ -31,6 +31,11 @@ async def committed_records(fetched: Fetched) -> list[Record]:
     return [record for _, records in fetched.decode() for record in records]
 
 
+async def all_records(fetched: Fetched) -> list[Record]:
+    """An ``unpack`` that also decodes aborted records and transaction markers."""
+    return [record for _, records in fetched.decode(only_committed=False) for record in records]
+
+
 async def read_chunks(
     client: KafkaClient,
     partition: TopicPartition,
@@ -91,6 +96,13 @@ async def walk(
             for record in chunk.batches:
                 if stop is None or record.offset < stop:
                     yield record.offset, record
+
+
+async def fetch_record(client: KafkaClient, partition: TopicPartition, offset: int) -> Record | None:
+    """What the log has at an offset, committed or not; None if it is deleted. Raises as :func:`read_chunks`."""
+    options = ReadOptions({partition: offset + 1}, only_committed=False, partition_bytes=1)
+    chunks = [chunk async for chunk in read_chunks(client, partition, offset, all_records, options)]
+    return next((record for chunk in chunks for record in chunk.batches if record.offset == offset), None)
 
 
 async def _exists(client: KafkaClient, partition: TopicPartition) -> bool:

@@ -53,6 +53,16 @@ def test_the_wait_before_a_stop(monkeypatch, replicas, earlier, failing, obstacl
     assert sum(pauses) == pytest.approx(waited_s, abs=5)
 
 
+@pytest.mark.parametrize(("rate", "options"), [("", ()), ("7", ("--throttle", "7"))])
+def test_only_a_chosen_throttle_replaces_lower_rates(monkeypatch, rate, options):
+    monkeypatch.setattr(scaling, "Credentials", mock.Mock())
+    jobs = scaling.Scaling({"CORRAL_THROTTLE": rate}, print)
+    monkeypatch.setattr(jobs, "_call", lambda _: {0, 1, 2})
+    monkeypatch.setattr(jobs, "_command", command := mock.Mock())
+    jobs.prepare(2)
+    command.assert_called_once_with("drain", "--id", "2", *options)
+
+
 def test_a_cordon_ends_before_an_upgrade_and_never_after_it(monkeypatch, tmp_path):
     api, credentials = mock.Mock(KubernetesApi), mock.Mock(scaling.Credentials)
     monkeypatch.setattr(scaling, "KubernetesApi", lambda _: api)

@@ -48,8 +48,9 @@ kafka:
   balance:
     # After an upgrade that adds brokers, move replicas to them.
     enabled: true
-    # The bytes per second and broker for balancing and draining.
-    throttle: 50000000
+    # The bytes per second and broker for balancing and draining. A number replaces the brokers' own rates meanwhile.
+    # Without one it is 50000000, and a broker keeps a lower rate.
+    throttle: null
     # How many partitions each broker may send or receive at a time.
     movesPerBroker: 5
   external:

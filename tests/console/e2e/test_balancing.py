@@ -1,5 +1,8 @@
 """The buttons that drain a broker and balance the cluster."""
 
+import re
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 from click.testing import CliRunner
 
@@ -21,18 +24,29 @@ def test_a_drain_is_stopped_continued_and_undone():
         for partition in "0123":
             line = ["topic", "produce", "orders", "--partition", partition, "-b", cluster.address]
             assert CliRunner().invoke(corral, line, input=f"{'x' * 900_000}\n" * 12).exit_code == 0
+
+        def config(*words):
+            line = ["config", *words, "--broker", "2", "-b", cluster.address]
+            # Playwright runs an event loop in this thread.
+            with ThreadPoolExecutor() as pool:
+                return pool.submit(CliRunner().invoke, corral, line).result().stdout
+
+        config("alter", "--set", "leader.replication.throttled.rate=1234")
+        wait_until(lambda: "1234" in config("describe"))
         with browser_page() as page:
 
             def begin(button, action, rate):
                 page.get_by_role("button", name=button).click()
                 page.get_by_text("To copy: 2 replicas with 2").wait_for()
-                page.get_by_label("Throttle").fill(rate)
+                if rate is not None:
+                    page.get_by_label("Throttle").fill(rate)
                 page.get_by_label("Moves per broker").fill("1")
                 page.get_by_role("button", name=action, exact=True).click()
                 page.get_by_role("dialog").wait_for(state="detached")
 
             page.goto(f"{url}#/shop/brokers")
-            begin("Drain broker 2", "Drain", "0.001")
+            begin("Drain broker 2", "Drain", None)
+            assert re.search(r"leader.replication.throttled.rate\W+1234\b", config("describe"))
             page.get_by_text("left to copy").wait_for()
             page.reload()
             page.get_by_text("Moving 2 partitions").wait_for()

@@ -1,6 +1,6 @@
 {{- if .Values.kafka.enabled }}
 {{- $kafka := .Values.kafka }}
-{{- $env := dict "CORRAL_STATEFUL_SET" (print (include "corral.name" .) "-kafka") "CORRAL_THROTTLE" $kafka.balance.throttle }}
+{{- $env := dict "CORRAL_STATEFUL_SET" (print (include "corral.name" .) "-kafka") "CORRAL_THROTTLE" ($kafka.balance.throttle | default "") }}
 {{- $_ := set $env "CORRAL_MOVES_PER_BROKER" $kafka.balance.movesPerBroker }}
 {{- $brokers := toString $kafka.replicas }}
 {{- /* If the drain fails, Helm changes nothing. So no pod is removed while its broker has replicas. */}}

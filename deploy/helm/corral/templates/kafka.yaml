@@ -42,7 +42,7 @@
 
 {{- if eq $component "kafka" }}
   {{- $_ := set $ports "kafka" 9092 }}
-  {{- $_ := set $env "CORRAL_THROTTLE" $kafka.balance.throttle }}
+  {{- $_ := set $env "CORRAL_THROTTLE" ($kafka.balance.throttle | default "") }}
   {{- $_ := set $env "CORRAL_MOVES_PER_BROKER" $kafka.balance.movesPerBroker }}
   {{- $_ := set $settings "inter.broker.listener.name" "INTERNAL" }}
   {{- $_ := set $settings "admin.server.metrics.show.names" $.Values.monitoring.showNames }}

@@ -41,9 +41,11 @@ class PlanRunner:
         self.problem = ""
         """Why the last plan has ended early."""
 
-    async def begin(self, proposal: Proposal, drained: list[int], rate: int | None, moves_per_broker: int) -> None:
+    async def begin(
+        self, proposal: Proposal, drained: list[int], throttle: Throttle, rate: int | None, moves_per_broker: int
+    ) -> None:
         """Begin the first moves, and go on in the background. Call :meth:`stop` before. Raises ClientError."""
-        self._throttle = Throttle()
+        self._throttle = throttle
         executor = PlanExecutor(proposal, self._throttle, rate, moves_per_broker)
         try:
             await executor.begin(self._brokers)

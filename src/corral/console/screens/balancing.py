@@ -64,7 +64,7 @@ async def _begin(call: Call) -> object:
             proposal = await _plan(client, drained)
             audit(call, "drains the brokers" if drained else "balances the brokers", _subject(drained))
             warnings = await cordon(client, drained)
-            await runner.begin(proposal, drained, rate, at_once)
+            await runner.begin(proposal, drained, Throttle(keeps_lower="throttle" not in given), rate, at_once)
         except PlanError as error:
             raise ConsoleError(str(error)) from error
     call.cluster.brokers.forget_state()

@@ -26,6 +26,7 @@ from corral.kafka.controller.throttles import (
     throttle_topic,
 )
 from corral.kafka.metadata.roster import BALANCED
+from corral.kafka.metadata.znodes import DEFAULT_ENTITY
 from corral.kafka.protocol.messages.cluster import DescribeLogDirsRequest, DescribeLogDirsResponse
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.protocol.schema import Message
@@ -214,7 +215,9 @@ class AutoBalance:
             return applied(config, throttle_topic(config, topics[name]))
 
         def of_broker(config: Mapping[str, str]) -> dict[str, str]:
-            return applied(config, throttle_broker(config, self._controller.settings.auto_balance_throttled_rate, {}))
+            rate = self._controller.settings.auto_balance_throttled_rate
+            effective = {**self._configs[f"brokers/{DEFAULT_ENTITY}"], **config}
+            return applied(config, throttle_broker(config, rate, effective))
 
         async for name, moves in in_turns(topics.items(), _TOPIC_US):
             if overflow := find_overflow(name, throttle_topic(self._configs[f"topics/{name}"], moves)):

@@ -27,7 +27,9 @@ Changes = dict[str, str | None]
 def throttle_broker(config: Mapping[str, str], bytes_per_second: int, ceilings: Mapping[str, str]) -> Changes:
     """The changes for a broker that has this dynamic config. No rate gets higher than its value in ``ceilings``."""
     replaced = config.get(REPLACED_RATES) or ",".join(config.get(key, _NONE) for key in RATE_KEYS)
-    rates = {key: str(min(bytes_per_second, int(ceilings.get(key) or bytes_per_second))) for key in RATE_KEYS}
+    # A value may also refer to a config provider.
+    known = {key: int(ceilings[key]) for key in RATE_KEYS if ceilings.get(key, "").strip().isdecimal()}
+    rates = {key: str(min(bytes_per_second, known.get(key, bytes_per_second))) for key in RATE_KEYS}
     return {**rates, REPLACED_RATES: replaced}
 
 

@@ -42,7 +42,7 @@ class Scaling:
     def __init__(self, environment: Mapping[str, str], report: Callable[[str], None]) -> None:
         self._api = KubernetesApi(environment)
         self._credentials = Credentials(environment)
-        self._limits = ["--throttle", environment["CORRAL_THROTTLE"]]
+        self._limits = ["--throttle", rate] if (rate := environment.get("CORRAL_THROTTLE")) else []
         if moves := environment.get("CORRAL_MOVES_PER_BROKER"):
             self._limits += ["--moves-per-broker", moves]
         self._report = report

@@ -99,6 +99,19 @@ async def test_a_default_throttle_keeps_lower_rates(tmp_path, keeps_lower, expec
         await until(lambda: configs(cluster) == before)
 
 
+async def test_an_automatic_balance_keeps_lower_rates(tmp_path):
+    settings = {"auto_balance_enable": "true", "auto_balance_delay_ms": 2000, "auto_balance_throttled_rate": 500}
+    async with broker_cluster(tmp_path, 1, **settings, **SMALL_FETCHES) as cluster, connect(cluster) as client:
+        await fill(cluster, 2, 1)
+        own = {ConfigResource(ConfigType.BROKER, ""): {RATE_KEYS[1]: "200"}}
+        own[ConfigResource(ConfigType.BROKER, "1")] = dict(zip(RATE_KEYS, ("100", "900"), strict=True))
+        (await alter_configs(client, own)).complete()
+        await cluster.start(2)
+        await until(lambda: "brokers/2" in configs(cluster))
+        rates = [[configs(cluster)[f"brokers/{broker}"][key] for key in RATE_KEYS] for broker in (1, 2)]
+        assert rates == [["100", "500"], ["500", "200"]]
+
+
 async def test_few_moves_run_at_once_through_an_interruption_and_a_failover(tmp_path):
     async with broker_cluster(tmp_path, **SMALL_FETCHES) as cluster, connect(cluster) as client:
         await fill(cluster, 15, 1)

@@ -56,6 +56,11 @@ function planDialog(address, drain) {
   /** @param {(begun?: boolean) => void} close */
   const content = (close) => {
     const rate = h("input", { type: "number", min: 0.001, step: "any", value: THROTTLE_MB });
+    /** @type {number | null | undefined} Undefined until it is edited: the server's default raises no rate. */
+    let throttle;
+    rate.addEventListener("input", () => {
+      throttle = rate.value ? Math.round(rate.value * 1e6) : null;
+    });
     const atOnce = h("input", { type: "number", min: 1, required: true, value: MOVES_PER_BROKER });
     const go = h("button.main", { disabled: true }, drain.length ? "Drain" : "Balance");
     const plan = post(address, { drain, only_check: true }).then((found) => {
@@ -66,7 +71,6 @@ function planDialog(address, drain) {
     const begin = async (event) => {
       event.preventDefault();
       go.disabled = true;
-      const throttle = rate.value ? Math.round(rate.value * 1e6) : null;
       const begun = await attempt(() => post(address, { drain, throttle, moves_per_broker: Number(atOnce.value) }));
       go.disabled = false;
       if (!begun) return;
@@ -77,7 +81,11 @@ function planDialog(address, drain) {
       "form",
       { onsubmit: begin },
       later(plan),
-      field("Throttle, MB/s", rate, "What each broker may send and receive for the moves. Empty: no limit."),
+      field(
+        "Throttle, MB/s",
+        rate,
+        "What each broker may send and receive for the moves. Unchanged: a lower rate stays. Empty: no limit.",
+      ),
       field("Moves per broker", atOnce, "How many partitions each broker may send or receive at a time."),
       h(".buttons", h("button", { type: "button", onclick: () => close() }, "Cancel"), go),
     );

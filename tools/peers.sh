@@ -113,7 +113,8 @@ install_chdb() { # version; the embedded ClickHouse, from its makers' package on
 
 install_kerberos() { # the extra kerberos; it needs the headers that install_packages brings
   [[ -x .venv/bin/python ]] && ! .venv/bin/python -c "import gssapi" 2>/dev/null || return 0
-  .venv/bin/python -m pip install --disable-pip-version-check --quiet --constraint constraints.txt gssapi
+  # It has no wheel for Linux, and optimizing its thin wrappers takes most of the build.
+  CFLAGS=-O0 .venv/bin/python -m pip install --disable-pip-version-check --quiet --constraint constraints.txt gssapi
 }
 
 source tools/peers/applications/install.sh

@@ -80,6 +80,8 @@ class Database:
         self.kind = kind
         self.is_mariadb = kind == "mariadb"
         self.directory = _data_directory(directory)
+        # The files are mostly zeros. A disk that is filled or measured must still have their blocks.
+        self._sparse = "never" if self.directory == directory else "always"
         self.port = free_port()
         self._server_id = server_id
         self._options = list(options)
@@ -88,7 +90,8 @@ class Database:
         self._run = Path(tempfile.mkdtemp(prefix="corral-db-"))
 
     def __enter__(self) -> Self:
-        shutil.copytree(_template(self.kind), self.directory)
+        self.directory.mkdir(parents=True)
+        subprocess.run(["cp", "-aT", f"--sparse={self._sparse}", _template(self.kind), self.directory], check=True)
         try:
             self.start()
             with self.connect(password="") as connection, connection.cursor() as cursor:
@@ -135,6 +138,8 @@ class Database:
             command += ["--gtid-mode=ON", "--enforce-gtid-consistency=ON"]
             # Setting up its instruments is half of the work of a start.
             command += ["--performance-schema=OFF"]
+            # Its thread can spin for seconds during a shutdown.
+            command += ["--event-scheduler=OFF"]
             command += ["--binlog-row-metadata=FULL", "--mysqlx=OFF"] if self.kind != "mysql-5.7" else []
         with (self._run / "log").open("ab") as log:
             self._process = subprocess.Popen([*command, *self._options], stdout=log, stderr=log)

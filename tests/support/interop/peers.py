@@ -47,6 +47,8 @@ HERE: Final = Path(__file__).resolve().parent
 QUICK_JVM: Final = (
     "-XX:+UseSerialGC",
     "-XX:TieredStopAtLevel=1",
+    # With the default, loading classes causes repeated full garbage collections.
+    "-XX:MetaspaceSize=512m",
     "-XX:-UsePerfData",
     "-XX:+UnlockDiagnosticVMOptions",
     "-XX:-BytecodeVerificationRemote",

@@ -27,8 +27,7 @@ _OPENED: Final = (
     "sun.nio.ch",
     "sun.util.calendar",
 )
-_JVM: Final = (*QUICK_JVM, "-XX:MetaspaceSize=512m", "-XX:+UseTransparentHugePages")
-"""Spark loads many classes. With the default metaspace size, that causes repeated full garbage collections."""
+_JVM: Final = (*QUICK_JVM, "-XX:+UseTransparentHugePages")
 _SMALL_CLUSTER: Final = {
     "spark.master": "local-cluster[2,1,512]",
     "spark.executor.memory": "512m",

@@ -22,11 +22,19 @@ WAIT = re.compile(
     r"|[ (](?:session_|connect_)?timeout=|Connecting\(|, (?:timeout|timeout_s|connect_s|patience): float = )"
     r"(?P<seconds>\d[\d.]*)(?=[,)\n])"
 )
+OPTION = re.compile(r'"(?:--session-timeout", "[12]?\d|-timeout", "[12]?\d{4})"')
+"""A short session timeout on a command line."""
+FOREIGN_LIMIT = re.compile(
+    r"(?i)(?:\b(?:TIMEOUT|\w*LIMIT)_MS = |(?:session|transaction|connection).?timeout[\w.]*\W+)[12]?\d_?000\b"
+    r"|(?:LIMIT_S = |(?:limit|timeout) += (?=\d+ \* time\.Second))[12]?\d\b"
+)
+"""A limit under 30 s in a program in another language."""
 
 
 def short_waits(source: str, poll_max_s: float = POLL_MAX_S) -> Iterator[int]:
     """The lines with a short wait that no mark allows. Only literal seconds are seen."""
     found = [each for each in WAIT.finditer(source) if poll_max_s < float(each["seconds"]) < SHORTEST_S]
+    found += OPTION.finditer(source)
     body = ast.parse(source).body if found else []
     of_file = [each for each in body if isinstance(each, ast.Assign) and ast.unparse(each.targets[0]) == "pytestmark"]
     for each in found:
@@ -44,6 +52,12 @@ def test_no_test_waits_briefly_on_the_real_clock() -> None:
         lines = short_waits(path.read_text(), POLL_MAX_S if is_own else OUTSIDE_POLL_MAX_S)
         found += [f"{path}:{line}" for line in lines]
     assert found == [], f"wait for a condition, allow {SHORTEST_S} s, or mark the test virtual_time or short_timeouts"
+
+
+def test_no_program_in_another_language_has_a_short_limit() -> None:
+    sources = [path for path in (TESTS / "support/interop").rglob("*") if path.suffix in {".c", ".go", ".java", ".js"}]
+    assert sources
+    assert [f"{path}: {limit}" for path in sources for limit in FOREIGN_LIMIT.findall(path.read_text())] == []
 
 
 @pytest.mark.parametrize(("mark", "lines"), [("slow", []), ("real_time", [4])])

@@ -12,10 +12,11 @@ import pytest
 from corral.testing import Server
 from tests.support.interop.java_programs import compiled
 from tests.support.interop.kafka_brokers import CORRAL, LIMIT_S, LOGGING
-from tests.support.interop.kafka_cluster import SHORT_SESSIONS, KafkaCluster
+from tests.support.interop.kafka_cluster import KafkaCluster
 from tests.support.interop.kafka_load import everything
 from tests.support.interop.peers import KAFKA_JARS, java
 from tests.support.waiting import wait_until
+from tests.support.zookeeper.expiry import expire_owner
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator, Sequence
@@ -78,13 +79,16 @@ class Tools:
 
 
 @pytest.fixture(scope="module")
-def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaCluster]:
+def zookeeper() -> Iterator[Server]:
+    with Server(in_process=False) as server:
+        yield server
+
+
+@pytest.fixture(scope="module")
+def cluster(zookeeper: Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaCluster]:
     # The controller would be quicker than the tool that elects leaders.
-    settings = {"auto_leader_rebalance_enable": "false", **getattr(request, "param", {})}
-    with (
-        Server(in_process=False) as zookeeper,
-        KafkaCluster(zookeeper.address, tmp_path_factory.mktemp("brokers"), [CORRAL] * 3, **settings) as cluster,
-    ):
+    settings = {"auto_leader_rebalance_enable": "false"}
+    with KafkaCluster(zookeeper.address, tmp_path_factory.mktemp("brokers"), [CORRAL] * 3, **settings) as cluster:
         yield cluster
 
 
@@ -95,8 +99,7 @@ def tools(cluster: KafkaCluster) -> Iterator[Tools]:
 
 
 @pytest.mark.soak  # CI kills brokers under Java's clients in test_coordinators.py.
-@pytest.mark.parametrize("cluster", [SHORT_SESSIONS], ids=["short sessions"], indirect=True)
-def test_system_test_programs_lose_nothing(cluster: KafkaCluster, tmp_path: Path) -> None:
+def test_system_test_programs_lose_nothing(zookeeper: Server, cluster: KafkaCluster, tmp_path: Path) -> None:
     """A broker is killed and comes back while each of the programs runs: the one that it needs most."""
     cluster.create("input", PARTITIONS)
     cluster.create("output", PARTITIONS)
@@ -108,8 +111,10 @@ def test_system_test_programs_lose_nothing(cluster: KafkaCluster, tmp_path: Path
         victim = None
         for count, line in enumerate(lines):
             if count == after:
-                victim = cluster.brokers[cluster.partitions()[needed].leader]
+                leader = cluster.partitions()[needed].leader
+                victim = cluster.brokers[leader]
                 victim.end(signal.SIGKILL)
+                expire_owner(zookeeper, f"/brokers/ids/{leader}")
             elif count == 2 * after:
                 assert victim is not None
                 victim.start()

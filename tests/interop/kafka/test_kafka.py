@@ -36,9 +36,8 @@ pytestmark = pytest.mark.timeout(600)
 
 
 def new_broker(number: int, zookeeper: str, directory: Path) -> KafkaBroker:
-    """Its session is short, because the test waits for the end of one."""
     directory.mkdir()
-    settings = {"broker_id": number, "zookeeper_session_timeout_ms": 6000, "offsets_topic_replication_factor": 2}
+    settings = {"broker_id": number, "offsets_topic_replication_factor": 2}
     return KafkaBroker(APACHE, f"{zookeeper}/kafka", directory, **settings)
 
 
@@ -136,6 +135,7 @@ def test_brokers_go_on_while_leaders_die(ensemble: Ensemble, client: KazooClient
         first = controller(client)
         assert first is not None
         brokers[first].end(signal.SIGKILL)
+        ensemble.expire_session(client.retry(client.exists, f"/kafka/brokers/ids/{first}").ephemeralOwner)
         producer.wait_for(2500)
         wait_until(lambda: controller(client) == 1 - first, "the other broker is the controller", LIMIT_S)
         wait_until(lambda: in_step(client) == [[1 - first]] * 4, "the dead broker is out of step", LIMIT_S)

@@ -9,16 +9,17 @@ import pytest
 
 from corral.testing import Server
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, LIMIT_S
-from tests.support.interop.kafka_cluster import SHORT_SESSIONS, KafkaCluster
+from tests.support.interop.kafka_cluster import KafkaCluster
 from tests.support.interop.kafka_load import Copying, Writing, everything
 from tests.support.waiting import wait_until
+from tests.support.zookeeper.expiry import expire_owner
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 PARTITIONS = 6
 CLEAN_STOPS = ((1, APACHE, signal.SIGTERM), (0, CORRAL, signal.SIGTERM))
-"""The second step ends the first controller. After a crash, the load would run until the broker's session expires."""
+"""The second step ends the first controller."""
 EVERY_BROKER = (
     (1, APACHE, signal.SIGTERM),
     (2, APACHE, signal.SIGKILL),
@@ -43,10 +44,9 @@ def values_of(partitions: dict[int, list[tuple[int, int]]]) -> dict[int, list[in
 )
 def test_cluster_moves_from_one_kind_to_the_other_and_back(tmp_path: Path, steps) -> None:
     """Brokers are replaced by the other kind, after a clean stop or a crash. Clients notice nothing."""
-    timeouts = SHORT_SESSIONS if steps is EVERY_BROKER else {}
     with (
         Server(in_process=False) as zookeeper,
-        KafkaCluster(zookeeper.address, tmp_path, [APACHE, CORRAL, CORRAL], **timeouts) as cluster,
+        KafkaCluster(zookeeper.address, tmp_path, [APACHE, CORRAL, CORRAL]) as cluster,
     ):
         cluster.create("records", PARTITIONS)
         cluster.create("copies", PARTITIONS)
@@ -58,7 +58,10 @@ def test_cluster_moves_from_one_kind_to_the_other_and_back(tmp_path: Path, steps
         ):
             for number, command, ending in steps:
                 writing.wait_for_more()
-                cluster.replace(number, command, ending)
+                cluster.brokers[number].end(ending)
+                if ending == signal.SIGKILL:
+                    expire_owner(zookeeper, f"/brokers/ids/{number}")
+                cluster.replace(number, command)
             writing.wait_for_more()
             writing.end()
             records = values_of(writing.check(cluster))

@@ -44,6 +44,13 @@ ONLY_LONG: Final = pytest.mark.skipif(not MINUTES, reason="only with ENSEMBLE_MI
 pytestmark = pytest.mark.timeout(120 * MINUTES + (1200 if MINUTES else 300))
 
 
+def elected(find: Callable[[], int]) -> int:
+    """The broker that has a role. After a stall, the metadata says -1 for a while."""
+    found: list[int] = []
+    wait_until(lambda: found.append(find()) or found[-1] >= 0, "a broker is elected", LIMIT_S)
+    return found[-1]
+
+
 class Disturbed(NamedTuple):
     """A cluster and its load, while something happens."""
 
@@ -55,7 +62,7 @@ class Disturbed(NamedTuple):
 
     def leader(self) -> int:
         """The broker that leads a partition."""
-        return self.cluster.partitions()[TOPIC, 0].leader
+        return elected(lambda: self.cluster.partitions()[TOPIC, 0].leader)
 
     def follower(self) -> int:
         """Another one with a replica of that partition."""
@@ -89,7 +96,7 @@ def kill_follower(at: Disturbed) -> None:
 
 
 def kill_controller(at: Disturbed) -> None:
-    kill(at, at.cluster.controller())
+    kill(at, elected(at.cluster.controller))
 
 
 def stop_leader(at: Disturbed) -> None:
@@ -114,7 +121,7 @@ def pause_leader(at: Disturbed) -> None:
 
 
 def pause_controller(at: Disturbed) -> None:
-    pause(at, at.cluster.controller())
+    pause(at, elected(at.cluster.controller))
 
 
 def unplug_leader(at: Disturbed) -> None:
@@ -177,6 +184,7 @@ FAULTS: Final[Sequence[Fault]] = (
         pytest.param([APACHE] * 3, id="apache-3", marks=ONLY_LONG),
     ],
 )
+@pytest.mark.short_timeouts
 def test_faults(tmp_path: Path, commands: Sequence[Sequence[str]]) -> None:
     skip_without_small_disks(tmp_path)
     size = len(commands)

@@ -11,7 +11,7 @@ import time
 import tracemalloc
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 import pymysql
 import pytest
@@ -30,7 +30,7 @@ from corral.mysql.tasks.secrets import Vault
 from corral.mysql.tasks.states import State
 from corral.testing import Server
 from tests.support.interop.databases import PASSWORD, Database
-from tests.support.interop.networks import HERE, namespaces
+from tests.support.interop.networks import HERE, Namespaces, namespaces
 from tests.support.interop.replicated import LIMIT_S, Task, difference
 from tests.support.waiting import wait_until
 
@@ -46,7 +46,7 @@ class Worker:
         self.sides = source, target
         logins = [{"host": each.host, "port": each.port, "user": "corral", "password": PASSWORD} for each in self.sides]
         self._settings = {"source": logins[0], "target": logins[1], "include": ["shop"]}
-        self._service = service
+        self.service = service
         self._vault = Vault.open(directory / "key")
         self._thread = threading.Thread(target=lambda: asyncio.run(self._work()))
         self._stopped = threading.Event()
@@ -61,7 +61,7 @@ class Worker:
         self._thread.join(LIMIT_S)
 
     async def _work(self) -> None:
-        async with client.connect(self._service.address, session_timeout=30) as zk:
+        async with client.connect(self.service.address, session_timeout=60) as zk:
             registry = Registry(zk, self._vault)
             await registry.create("shop", self._settings)
             core = asyncio.create_task(Core(zk, self._vault, "one", make_run).run())
@@ -104,61 +104,80 @@ def small_disk(place: Path) -> Iterator[Path]:
         subprocess.run(["umount", place], check=True, timeout=LIMIT_S)
 
 
+class Site(NamedTuple):
+    """Two databases, the network that leads to them, and the disk of the second."""
+
+    sides: tuple[Database, Database]
+    network: Namespaces
+    disk: Path
+
+
 @pytest.fixture(scope="module")
-def worker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Worker]:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     directory = tmp_path_factory.mktemp("outages")
-    with (
-        pytest.MonkeyPatch.context() as patch,
-        namespaces(2) as network,
-        small_disk(directory / "disk") as disk,
-        Server() as service,
-    ):
-        # So that it does not take long until a silent network is noticed.
-        patch.setattr(servers, "CONNECT_TIMEOUT_S", 2)
-        patch.setitem(servers._TCP_OPTIONS, "TCP_USER_TIMEOUT", 2000)
-        patch.setattr(stream, "_SILENCE_S", 4)
-        patch.setattr(writers, "_PATIENCE_S", 1)
-        patch.setattr(runner, "_FIRST_PAUSE_S", 0.1)
-        patch.setattr(runner, "_SILENT_S", 1)
-        patch.setattr(delays, "_LONG_S", 1)
+    with namespaces(2) as network, small_disk(directory / "disk") as disk:
         places = network.places
         first = Database("mariadb", directory / "1", 1, host=places[1].host, within=places[1].within)
         # A server whose log does not fit waits for a minute before it looks again.
         second = Database("mariadb", disk / "2", 2, ["--skip-log-bin"], host=places[2].host, within=places[2].within)
         with first as source, second as target:
             source.run("CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY, v LONGTEXT)")
-            source.run("INSERT INTO shop.t VALUES (1, 'a')")
-            with Worker(service, source, target, directory) as running:
-                running.network = network
-                running.service = service
-                running.disk = disk
-                running.catch_up()
-                yield running
+            source.run("INSERT INTO shop.t (id, v) VALUES (1, 'a')")
+            yield Site((source, target), network, disk)
 
 
-def test_networks_are_cut(worker: Worker) -> None:
+@pytest.fixture(autouse=True)
+def _timeouts(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """How long a network may be silent: a minute, or the seconds that a test gives as the parameter."""
+    silence_s = getattr(request, "param", 60)
+    monkeypatch.setattr(servers, "CONNECT_TIMEOUT_S", silence_s)
+    monkeypatch.setitem(servers._TCP_OPTIONS, "TCP_USER_TIMEOUT", 1000 * silence_s)
+    monkeypatch.setattr(stream, "_SILENCE_S", 2 * silence_s)
+
+
+@pytest.fixture
+def worker(site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Worker]:
+    """It tries again soon, and says soon what it waits for. Neither ends a run."""
+    monkeypatch.setattr(runner, "_FIRST_PAUSE_S", 0.1)
+    monkeypatch.setattr(runner, "_SILENT_S", 1)
+    monkeypatch.setattr(delays, "_LONG_S", 1)
+    with Server() as service, Worker(service, *site.sides, tmp_path) as running:
+        running.until(lambda task: task.report.state is State.RUNNING)
+        running.catch_up()
+        yield running
+
+
+@pytest.mark.short_timeouts
+@pytest.mark.parametrize("_timeouts", [2], indirect=True)
+def test_networks_are_cut(site: Site, worker: Worker) -> None:
+    """A timeout that expires in a stall is only one more outage."""
     source, target = worker.sides
     for number, side in enumerate(worker.sides, 1):
-        worker.network.part([number], [HERE])
+        site.network.part([number], [HERE])
         try:
             if side is target:
-                source.run("INSERT INTO shop.t VALUES (2, 'b')")
+                source.run("INSERT INTO shop.t (id, v) VALUES (2, 'b')")
             worker.until_retrying(f"{side.host}:{side.port}")
         finally:
-            worker.network.heal()
+            site.network.heal()
         worker.until(lambda task: task.report.state is State.RUNNING)
         worker.catch_up()
-    # Copying goes on without the coordination service.
+
+
+def test_copying_goes_on_without_the_coordination_service(worker: Worker) -> None:
+    source, _ = worker.sides
     worker.service.stop()
-    source.run("INSERT INTO shop.t VALUES (3, 'c')")
+    source.run("INSERT INTO shop.t (id, v) VALUES (3, 'c')")
     worker.catch_up()
     worker.service.start()
-    source.run("INSERT INTO shop.t VALUES (4, 'd')")
+    source.run("INSERT INTO shop.t (id, v) VALUES (4, 'd')")
     worker.catch_up()
     worker.until(lambda task: task.state is State.RUNNING)
 
 
-def test_the_target_refuses_for_a_while(worker: Worker) -> None:
+@pytest.mark.short_timeouts
+def test_the_target_refuses_for_a_while(site: Site, worker: Worker, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(writers, "_PATIENCE_S", 1)  # It counts only while another client has a lock.
     source, target = worker.sides
     # A lock
     with target.connect(autocommit=False) as other, other.cursor() as cursor:
@@ -172,13 +191,13 @@ def test_the_target_refuses_for_a_while(worker: Worker) -> None:
         worker.until_retrying("Waiting for table metadata lock")
     worker.catch_up()
     # A full disk. The server's own log has room, as on a real disk.
-    with (worker.disk / "2" / "ib_logfile0").open("r+b") as file:
+    with (site.disk / "2" / "ib_logfile0").open("r+b") as file:
         os.posix_fallocate(file.fileno(), 0, file.seek(0, os.SEEK_END))
-    with (worker.disk / "other").open("wb") as file:
-        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(worker.disk).free)
+    with (site.disk / "other").open("wb") as file:
+        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(site.disk).free)
     source.run("INSERT INTO shop.t (id, v) SELECT seq, REPEAT('z', 3000) FROM shop.seq_1001_to_2000")
     worker.until_retrying("no room at the target")
-    (worker.disk / "other").unlink()
+    (site.disk / "other").unlink()
     worker.catch_up()
     with target.connect(password="") as root, root.cursor() as cursor:
         # A row that is too large
@@ -204,14 +223,10 @@ def test_the_target_refuses_for_a_while(worker: Worker) -> None:
     worker.catch_up()
 
 
-def test_nothing_happens_for_long(worker: Worker, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nothing_happens_for_long(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     """Heartbeats come a thousand times as often, so that some seconds have those of hours."""
     monkeypatch.setattr(stream, "HEARTBEAT_S", 0.001)
-    # No network is cut here, so the fixture's short timeouts could only expire by a stall.
-    monkeypatch.setattr(stream, "_SILENCE_S", 60)
-    monkeypatch.setattr(servers, "CONNECT_TIMEOUT_S", 60)
-    monkeypatch.setitem(servers._TCP_OPTIONS, "TCP_USER_TIMEOUT", 60_000)
-    source, target = worker.sides
+    source, target = site.sides
     readers = "SELECT id FROM information_schema.processlist WHERE command = 'Binlog Dump' ORDER BY id"
     reports = 0
 

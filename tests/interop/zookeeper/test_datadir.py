@@ -61,7 +61,7 @@ class Relay:
 
     def client(self, **options: Any) -> KazooClient:
         """A started client of the server whose turn it is."""
-        return self._clients(**{"timeout": 30.0, **options})
+        return self._clients(**{"timeout": 60.0, **options})
 
     def end(self) -> None:
         self._clients.close()
@@ -159,21 +159,32 @@ def test_acknowledged_writes_survive_a_crash_in_full_flight(relay: Relay, kinds:
             assert numbers == list(range(len(numbers)))
 
 
+def open_session_logged_as_short(address: str) -> Session:
+    """A session that is long until the server ends: the log has only the timeout with which it was opened."""
+    for _ in range(5):  # A stall can end it between the two requests.
+        if (session := open_session(address, 60_000, open_session(address, 2000))) != NO_SESSION:
+            return session
+    raise AssertionError("no session could be continued")
+
+
 @pytest.mark.short_timeouts
 def test_ephemerals_of_an_expired_session_go(relay: Relay, kinds: list[str]) -> None:
     first, second = (relay.servers[kind] for kind in kinds)
     with first:
-        # Long enough for a JVM on a busy machine to start and to be asked.
-        dying, living = relay.client(timeout=12.0), relay.client()
+        dying, living = relay.client(client_id=open_session_logged_as_short(relay.address).client_id), relay.client()
         dying.create("/dying", b"", ephemeral=True)
         living.create("/living", b"", ephemeral=True)
-        owners = {"/dying": dying.client_id[0], "/living": living.client_id[0]}
+        identity, before = living.client_id, living.exists("/")
+        assert living.exists("/dying")
         leave(first, dying, living)
     with second:
-        living = relay.client(client_id=living.client_id)
-        assert {path: living.exists(path).ephemeralOwner for path in owners} == owners
+        living = relay.client(client_id=identity)
         wait_until(lambda: living.exists("/dying") is None, "the dead session expires")
-        assert living.exists("/living").ephemeralOwner == owners["/living"]
+        # The znode was loaded, and then deleted by a new transaction.
+        after = living.exists("/")
+        assert after.cversion == before.cversion + 1
+        assert after.pzxid > before.pzxid
+        assert living.exists("/living").ephemeralOwner == identity[0]
         living.stop()
 
 
@@ -182,23 +193,23 @@ def test_closed_session_stays_closed(relay: Relay, kinds: list[str]) -> None:
     with first:
         client = relay.client()
         client.create("/ephemeral", b"", ephemeral=True)
-        closed = Session(client.client_id[0], client.client_id[1], 10_000)
+        closed = Session(client.client_id[0], client.client_id[1], 60_000)
         client.stop()
         first.kill()
     with second:
         assert "/ephemeral" not in read_tree_of(relay.address)
-        assert open_session(relay.address, 10_000, closed) == NO_SESSION
+        assert open_session(relay.address, 60_000, closed) == NO_SESSION
 
 
 def test_session_opened_on_one_is_taken_up_on_the_other(relay: Relay, kinds: list[str]) -> None:
     first, second = (relay.servers[kind] for kind in kinds)
     with first:
-        session = open_session(relay.address, 20_000)
+        session = open_session(relay.address, 60_000)
         first.kill()
     with second:
-        assert open_session(relay.address, 20_000, session) == session
+        assert open_session(relay.address, 60_000, session) == session
         forged = Session(session.id, bytes(16), session.timeout_ms)
-        assert open_session(relay.address, 20_000, forged) == NO_SESSION
+        assert open_session(relay.address, 60_000, forged) == NO_SESSION
 
 
 def test_containers_and_ttl_znodes_stay_what_they_are(relay: Relay, kinds: list[str]) -> None:

@@ -10,7 +10,14 @@ from kazoo.client import KazooState
 from kazoo.exceptions import ConnectionLoss, SessionExpiredError
 
 from tests.support.interop.gate import Gate
-from tests.support.interop.kazoo_clients import NO_SESSION, ClientFactory, Events, Session, open_session
+from tests.support.interop.kazoo_clients import (
+    NO_SESSION,
+    ClientFactory,
+    Events,
+    Session,
+    open_session,
+    shorten_session,
+)
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -86,9 +93,9 @@ def test_broken_connection_keeps_the_session(gate: Gate, gated: ClientFactory) -
 
 def let_expire(server: Server, gate: Gate, client: KazooClient) -> None:
     """Lock a client out. Its timeout becomes short only now, so that a stall cannot end the session too early."""
-    session = Session(*client.client_id, 500)
+    identity = client.client_id
     gate.close()
-    assert open_session(server.address, session.timeout_ms, session) == session
+    shorten_session(server.address, *identity)
 
 
 def test_expiry_ends_the_session(server: Server, gate: Gate, gated: ClientFactory, client: KazooClient) -> None:

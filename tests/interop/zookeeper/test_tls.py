@@ -35,6 +35,7 @@ def run(command: list[str], text: str = "") -> str:
     return done.stdout
 
 
+@pytest.mark.short_timeouts
 def test_zookeepers_shell(stores: Path) -> None:
     own = stores / "own"
     settings = {

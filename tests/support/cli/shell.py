@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    pass
+from typing import Final
 
 PATIENCE_S: Final = 90.0
+SHELL: Final = (sys.executable, "-m", "corral", "shell", "-waitforconnection")
+"""Without the option, the shell waits only 5 s for its first connection."""
 
 
 def corral_shell(*arguments: str, script: str | bytes = "") -> subprocess.CompletedProcess[bytes]:
     """Runs the shell to its end."""
     return subprocess.run(
-        [sys.executable, "-m", "corral", "shell", *arguments],
+        [*SHELL, *arguments],
         input=script if isinstance(script, bytes) else script.encode(),
         capture_output=True,
         timeout=PATIENCE_S,

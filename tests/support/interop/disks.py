@@ -12,7 +12,7 @@ import pytest
 if TYPE_CHECKING:
     from pathlib import Path
 
-COMMAND_LIMIT_S: Final = 20
+COMMAND_LIMIT_S: Final = 90
 BALLAST: Final = "ballast"
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 import time
 from itertools import zip_longest
 from typing import TYPE_CHECKING, Final, Self
@@ -29,8 +28,6 @@ REPLICATED: Final = {
     "transaction.state.log.replication.factor": 3,
     "transaction.state.log.min.isr": 2,
 }
-SHORT_SESSIONS: Final = {"replica_lag_time_max_ms": 10_000, "zookeeper_session_timeout_ms": 10_000}
-"""For a test that waits until a killed broker is given up. It must tolerate that a stall has the same effect."""
 
 
 class KafkaCluster:
@@ -142,10 +139,9 @@ class KafkaCluster:
         except AssertionError as error:
             raise AssertionError(f"{error}; {lagging()}") from None
 
-    def replace(self, number: int, command: Sequence[str], ending: signal.Signals) -> None:
-        """End a broker, and start another program with its id, its properties and its logs."""
+    def replace(self, number: int, command: Sequence[str]) -> None:
+        """Start another program with the id, the properties and the logs of a broker that has ended."""
         broker = self.brokers[number]
-        broker.end(ending)
         broker.command = command
         broker.start()
         self.wait_until_in_sync()

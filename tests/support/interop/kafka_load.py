@@ -185,7 +185,7 @@ class Copying(_Program):
                 "group.id": "copiers",
                 "enable.auto.commit": False,
                 "auto.offset.reset": "earliest",
-                "session.timeout.ms": 10_000,
+                "session.timeout.ms": 30_000,
             }
         )
         self._producer = Producer(

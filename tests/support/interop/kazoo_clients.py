@@ -5,12 +5,15 @@ from __future__ import annotations
 import socket
 import struct
 import threading
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from kazoo.client import KazooClient
 from kazoo.protocol.serialization import Connect, int_struct, read_string, write_buffer, write_string
 from kazoo.retry import KazooRetry
+
+from tests.support.waiting import SHORTEST_S
 
 if TYPE_CHECKING:
     from types import TracebackType
@@ -113,6 +116,20 @@ NO_SESSION: Final = Session(0, bytes(16), 0)
 
 def open_session(address: str, timeout_ms: int, session: Session = NO_SESSION) -> Session:
     """Opens or re-attaches to a session and at once drops the connection, as a client that crashed."""
+    if timeout_ms < SHORTEST_S * 1000:
+        # In a stall, a short session can expire before the response. The server then closes the connection.
+        with suppress(struct.error, ConnectionResetError):
+            return _shake_hands(address, timeout_ms, session)
+    return _shake_hands(address, timeout_ms, session)
+
+
+def shorten_session(address: str, session_id: int, password: bytes) -> None:
+    """Lets the long session of a client that is locked out expire soon. It works with Apache's server, too."""
+    short = Session(session_id, password, 500)
+    assert open_session(address, short.timeout_ms, short) in (short, NO_SESSION)
+
+
+def _shake_hands(address: str, timeout_ms: int, session: Session) -> Session:
     host, port = address.split(":")
     with socket.create_connection((host, int(port)), timeout=WAIT_LIMIT_S) as connection:
         request = bytes(Connect(0, 0, timeout_ms, session.id, session.password, False).serialize())

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 HERE: Final = 254
 """The number of the tests' own end of the bridge, where clients are."""
 NOBODY: Final = "02:00:00:00:ff:ff"
-COMMAND_LIMIT_S: Final = 20
+COMMAND_LIMIT_S: Final = 90
 NETWORKS: Final = "198.18"
 """Of the block that is set aside for tests of networks (RFC 2544)."""
 PREFIX: Final = "crl"

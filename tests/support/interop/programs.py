@@ -9,10 +9,11 @@ from __future__ import annotations
 import re
 import subprocess
 import threading
+from base64 import b64decode
 from typing import TYPE_CHECKING, Final
 
 from tests.support.interop.gate import Gate
-from tests.support.interop.kazoo_clients import ClientFactory
+from tests.support.interop.kazoo_clients import ClientFactory, shorten_session
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -64,8 +65,10 @@ class Wishes:
             client.delete(f"{root}/gone")
             client.create(f"{root}/made", b"")
 
-    def _expire(self, session: str) -> None:
-        wait_until(lambda: session not in self._server.four_letter_word("dump"), f"session {session} expires")
+    def _expire(self, session: str, password: str) -> None:
+        shorten_session(self._server.address, int(session), b64decode(password))
+        shown = f"{int(session) % 2**64:#x}"
+        wait_until(lambda: shown not in self._server.four_letter_word("dump"), f"session {shown} expires")
 
 
 def run_checks(command: Sequence[str], server: Server) -> dict[str, str]:

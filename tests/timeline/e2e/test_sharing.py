@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import signal
 import sqlite3
 import subprocess
@@ -20,6 +21,7 @@ from corral.timeline.iceberg.link import Link
 from corral.timeline.tasks.progress import Progress
 from tests.support.timeline_tasks import WAIT_S, Topic, running
 from tests.support.waiting import wait_until
+from tests.support.zookeeper.expiry import expire_owner
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -35,16 +37,16 @@ def broker():
 @pytest.fixture(scope="module")
 def zookeeper():
     with Server() as server, corral.sync.connect(str(server.address)) as client:
-        yield str(server.address), client
+        yield server, client
 
 
 def test_each_record_counts_once_while_processes_come_and_go(broker, zookeeper, tmp_path):
-    address, client = zookeeper
+    server, client = zookeeper
     topic = Topic(broker, "clicks", tmp_path / "data")
     file = tmp_path / "clicks.json"
     file.write_text(json.dumps(topic.given))
     command = [sys.executable, "-m", "corral", "timeline", "run", file, "--data-dir", topic.home, "--iceberg"]
-    command += ["--zookeeper", address, "--session-timeout", "4", "--threads", "1"]
+    command += ["--zookeeper", str(server.address), "--session-timeout", "60", "--threads", "1"]
     with ExitStack() as stack:
 
         def start(every):
@@ -61,7 +63,9 @@ def test_each_record_counts_once_while_processes_come_and_go(broker, zookeeper, 
         with closing(sqlite3.connect(topic.home / ".iceberg/catalog.db", timeout=WAIT_S)) as catalog:
             catalog.execute("BEGIN EXCLUSIVE")
             paused.send_signal(signal.SIGSTOP)
-            topic.write()
+            os.waitpid(paused.pid, os.WUNTRACED)
+        topic.write()
+        expire_owner(server, f"*:{paused.pid}:*")
         topic.wait_for_members(client, 1)
         topic.wait_for_all()
         paused.send_signal(signal.SIGCONT)
@@ -70,6 +74,7 @@ def test_each_record_counts_once_while_processes_come_and_go(broker, zookeeper, 
         topic.write()
         killed.kill()
         topic.write()
+        expire_owner(server, f"*:{killed.pid}:*")
         topic.wait_for_members(client, 2)
         paused.terminate()
         assert paused.wait(WAIT_S) == 0

@@ -19,14 +19,21 @@ from typing import TYPE_CHECKING, Final, Self
 import pytest
 
 import corral
-from tests.support.cli.shell import PATIENCE_S, corral_shell
+from tests.support.cli.shell import PATIENCE_S, SHELL, corral_shell
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from corral.testing import Address
+    from corral.testing import Address, Server
 
 ESCAPES: Final = re.compile(rb"\x1b\[[0-9;?]*[a-zA-Z]")
+PATIENT_COMPLETION: Final = f"""
+from unittest.mock import patch
+from corral.cli.main import main
+
+with patch("corral.cli.shell.completion._PATIENCE_S", {PATIENCE_S}):
+    main()
+"""
 
 
 def test_lines_from_standard_input(zookeeper_shared: Address) -> None:
@@ -59,7 +66,7 @@ def test_lines_from_standard_input(zookeeper_shared: Address) -> None:
 def test_one_command(zookeeper_shared: Address, words: list[str], status: int, out: str, err: str) -> None:
     server = ["--server", str(zookeeper_shared)]
     assert corral_shell(*server, "create", "/a b", "c d").stderr == b"Created /a b\n"
-    done = corral_shell(*server, "-r", "-timeout", "39000", "-waitforconnection", *words)
+    done = corral_shell(*server, "-r", "-timeout", "39000", *words)
     assert (done.returncode, done.stdout.decode(), done.stderr.decode()) == (status, out, err)
 
 
@@ -126,7 +133,7 @@ def test_a_reader_that_has_had_enough(zookeeper_shared: Address) -> None:
     """``corral shell ls -R / | head -1`` ends without a complaint."""
     asyncio.run(create_many(str(zookeeper_shared)))
     with subprocess.Popen(
-        [sys.executable, "-m", "corral", "shell", "-server", str(zookeeper_shared), "--json"],
+        [*SHELL, "-server", str(zookeeper_shared), "--json"],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -145,7 +152,7 @@ def test_a_reader_that_has_had_enough(zookeeper_shared: Address) -> None:
 @pytest.mark.slow
 def test_an_interrupt_ends_a_wait_for_input(zookeeper_shared: Address) -> None:
     with subprocess.Popen(
-        [sys.executable, "-m", "corral", "shell", "-server", str(zookeeper_shared)],
+        [*SHELL, "-server", str(zookeeper_shared)],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -174,7 +181,7 @@ def test_one_command_needs_nothing_of_a_terminal(zookeeper_shared: Address) -> N
         "try: m.main()\n"
         "except SystemExit: print([x for x in ('prompt_toolkit', 'rich', 'corral.zookeeper') if x in sys.modules])"
     )
-    command = [sys.executable, "-c", code, "shell", "-server", str(zookeeper_shared), "ls", "/"]
+    command = [sys.executable, "-c", code, "shell", "-waitforconnection", "-server", str(zookeeper_shared), "ls", "/"]
     done = subprocess.run(command, capture_output=True, text=True, check=True)
     assert done.stdout == "[zookeeper]\n[]\n"
 
@@ -197,7 +204,7 @@ class Terminal:
             "COLUMNS": "200",
         }
         self.process = subprocess.Popen(
-            [sys.executable, "-m", "corral", "shell", "-server", str(address), *arguments],
+            [sys.executable, "-c", PATIENT_COMPLETION, "shell", "-server", str(address), *arguments],
             stdin=slave,
             stdout=slave,
             stderr=slave,
@@ -252,7 +259,7 @@ class Terminal:
 @pytest.mark.slow
 def test_a_user_at_a_terminal(zookeeper_shared: Address, tmp_path: Path) -> None:
     server = zookeeper_shared.server
-    with Terminal(zookeeper_shared, tmp_path) as terminal:
+    with Terminal(zookeeper_shared, tmp_path, "-waitforconnection", "-timeout", "60000") as terminal:
         welcome = terminal.see(f"[zk: {zookeeper_shared}(CONNECTED) 0]")
         assert welcome.splitlines() == [
             f"Connecting to {zookeeper_shared}",
@@ -305,16 +312,19 @@ def test_a_user_at_a_terminal(zookeeper_shared: Address, tmp_path: Path) -> None
 
 
 @pytest.mark.slow
-def test_a_terminal_without_a_server(zookeeper_shared: Address, tmp_path: Path) -> None:
+@pytest.mark.short_timeouts
+@pytest.mark.zookeeper(minSessionTimeout=60_000)
+def test_a_terminal_without_a_server(zookeeper_server: Server, tmp_path: Path) -> None:
     """The prompt comes all the same; the shell can be told of another server, or is there when the server comes."""
-    server = zookeeper_shared.server
-    server.stop()
-    with Terminal(zookeeper_shared, tmp_path, "-timeout", "2000") as terminal:
+    address = zookeeper_server.address
+    zookeeper_server.stop()
+    # The short timeout ends the first command. The session gets the server's long one.
+    with Terminal(address, tmp_path, "-timeout", "2000") as terminal:
         terminal.see("(CONNECTING) 0]")
         terminal.type("ls /\r")
         terminal.see("KeeperErrorCode = ConnectionLoss for / (")
         terminal.see("(CONNECTING) 1]")
-        server.start()
+        zookeeper_server.start()
         terminal.see("(CONNECTED) 1]")
         terminal.type("ls /\r")
         terminal.see("[zookeeper]\n")

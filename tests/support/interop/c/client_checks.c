@@ -14,7 +14,7 @@
 #include <unistd.h>
 #include <zookeeper/zookeeper.h>
 
-enum { TIMEOUT_MS = 20000, LIMIT_S = 20, PATH_SIZE = 256, EVENT_LIMIT = 64 };
+enum { TIMEOUT_MS = 40000, LIMIT_S = 90, PATH_SIZE = 256, EVENT_LIMIT = 64 };
 
 static const char *address;
 static jmp_buf failed;

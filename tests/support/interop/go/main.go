@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	sessionTimeout = 20 * time.Second
-	limit          = 20 * time.Second
+	sessionTimeout = 40 * time.Second
+	limit          = 90 * time.Second
 )
 
 var (

@@ -1,6 +1,7 @@
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
+import java.util.Base64;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.Objects;
@@ -41,6 +42,11 @@ final class Checks {
         System.out.println("? " + wish);
         System.out.flush();
         equal("done", answers.readLine());
+    }
+
+    /** Returns when the server has expired a session, however long its timeout was. The gate must be closed. */
+    void expire(long session, byte[] password) throws Exception {
+        ask("expire " + session + " " + Base64.getEncoder().encodeToString(password));
     }
 
     /** Runs a creation whose answer may be late: the client then tries again, and finds what it has made itself. */

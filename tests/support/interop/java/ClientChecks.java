@@ -33,7 +33,7 @@ import org.apache.zookeeper.data.Stat;
 
 /** Apache's Java client against a server at the address given as the only argument. */
 public final class ClientChecks {
-    private static final int TIMEOUT_MS = 20_000;
+    private static final int TIMEOUT_MS = 40_000;
     private static final long EVENT_LIMIT_MS = 90_000;
     private static final byte[] EMPTY = new byte[0];
 
@@ -46,11 +46,11 @@ public final class ClientChecks {
         final ZooKeeper zk;
 
         Client() throws Exception {
-            this("", TIMEOUT_MS);
+            this("");
         }
 
-        Client(String chroot, int timeoutMs) throws Exception {
-            zk = new ZooKeeper(address + chroot, timeoutMs, session::add);
+        Client(String chroot) throws Exception {
+            zk = new ZooKeeper(address + chroot, TIMEOUT_MS, session::add);
             expect(KeeperState.SyncConnected);
         }
 
@@ -646,7 +646,7 @@ public final class ClientChecks {
         checks.check("chroot", () -> {
             try (Client client = new Client()) {
                 String root = client.root();
-                try (Client inside = new Client(root, TIMEOUT_MS)) {
+                try (Client inside = new Client(root)) {
                     Events events = new Events();
                     inside.zk.addWatch("/", events, AddWatchMode.PERSISTENT_RECURSIVE);
                     Checks.equal("/n", inside.create("/n"));
@@ -690,12 +690,12 @@ public final class ClientChecks {
             }
         });
         checks.check("expiry while disconnected", () -> {
-            try (Client dying = new Client("", 3000)) {
+            try (Client dying = new Client()) {
                 String root = dying.root();
                 dying.zk.create(root + "/e", EMPTY, Ids.OPEN_ACL_UNSAFE, CreateMode.EPHEMERAL);
                 checks.ask("close");
                 dying.expect(KeeperState.Disconnected);
-                checks.ask("expire " + Long.toHexString(dying.zk.getSessionId()));
+                checks.expire(dying.zk.getSessionId(), dying.zk.getSessionPasswd());
                 checks.ask("open");
                 dying.expect(KeeperState.Expired);
                 try (Client client = new Client()) {

@@ -42,7 +42,7 @@ import org.apache.zookeeper.data.Stat;
 
 /** Curator against a server at the address given as the only argument. */
 public final class CuratorChecks {
-    private static final int TIMEOUT_MS = 20_000;
+    private static final int TIMEOUT_MS = 40_000;
     private static final int LIMIT_S = 90;
     private static final byte[] EMPTY = new byte[0];
 
@@ -50,14 +50,10 @@ public final class CuratorChecks {
     private static int roots;
 
     private static CuratorFramework client() throws Exception {
-        return client(TIMEOUT_MS);
-    }
-
-    private static CuratorFramework client(int sessionTimeoutMs) throws Exception {
         CuratorFramework client = CuratorFrameworkFactory.builder()
                 .connectString(address)
-                .sessionTimeoutMs(sessionTimeoutMs)
-                .connectionTimeoutMs(5000)
+                .sessionTimeoutMs(TIMEOUT_MS)
+                .connectionTimeoutMs(TIMEOUT_MS)
                 .retryPolicy(new RetryForever(100))
                 .build();
         client.start();
@@ -430,15 +426,16 @@ public final class CuratorChecks {
             }
         });
         checks.check("persistent node comes back after an expiry", () -> {
-            try (CuratorFramework client = client(1000); CuratorFramework other = client()) {
+            try (CuratorFramework client = client(); CuratorFramework other = client()) {
                 String root = root(client);
                 try (PersistentNode node =
                         new PersistentNode(client, CreateMode.EPHEMERAL, false, root + "/n", EMPTY)) {
                     node.start();
                     Checks.that(node.waitForInitialCreate(LIMIT_S, TimeUnit.SECONDS), "created");
                     long session = client.getZookeeperClient().getZooKeeper().getSessionId();
+                    byte[] password = client.getZookeeperClient().getZooKeeper().getSessionPasswd();
                     checks.ask("close");
-                    checks.ask("expire " + Long.toHexString(session));
+                    checks.expire(session, password);
                     checks.ask("open");
                     Checks.eventually("created by a new session", () -> {
                         Stat stat = other.checkExists().forPath(root + "/n");

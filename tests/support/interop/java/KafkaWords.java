@@ -32,11 +32,10 @@ public final class KafkaWords {
         if (arguments[2].equals("classic")) {
             // With the other protocol, these are settings of the group.
             settings.put(StreamsConfig.NUM_STANDBY_REPLICAS_CONFIG, 1);
-            settings.put("consumer.session.timeout.ms", 6000);
+            settings.put("consumer.session.timeout.ms", 60_000);
             settings.put("consumer.heartbeat.interval.ms", 1000);
         }
-        // What a killed instance has begun must end soon.
-        settings.put("producer.transaction.timeout.ms", 6000);
+        settings.put("producer.transaction.timeout.ms", 60_000);
 
         StreamsBuilder builder = new StreamsBuilder();
         builder.stream("lines", Consumed.with(Serdes.String(), Serdes.String()))

@@ -211,6 +211,7 @@ async def test_who_is_served(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.real_time
+@pytest.mark.short_timeouts
 async def test_the_shell_reads_if_that_is_enough(tmp_path: Path) -> None:
     async with members(tmp_path, 3, 0, **SETTINGS) as them:
         await begin(them)

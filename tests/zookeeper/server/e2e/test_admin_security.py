@@ -44,7 +44,7 @@ def plain(chunked: bytes) -> bytes:
 
 def test_a_member_refuses_a_snapshot_and_says_what_to_do(tmp_path: Path) -> None:
     (tmp_path / "myid").write_text("1")
-    member = {"server.1": "127.0.0.1:{}:{}", "initLimit": "10", "syncLimit": "10", "standaloneEnabled": "false"}
+    member = {"server.1": "127.0.0.1:{}:{}", "initLimit": "150", "syncLimit": "150", "standaloneEnabled": "false"}
     member["server.1"] = member["server.1"].format(free_port(), free_port())
 
     async def main() -> None:

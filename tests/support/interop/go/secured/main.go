@@ -14,7 +14,7 @@ import (
 	"github.com/go-zookeeper/zk"
 )
 
-const limit = 10 * time.Second
+const limit = 40 * time.Second
 
 type silent struct{}
 
@@ -33,8 +33,9 @@ func main() {
 	authorities.AppendCertsFromPEM(must(os.ReadFile(os.Args[2])))
 	own := must(tls.LoadX509KeyPair(os.Args[3], os.Args[3]))
 	settings := &tls.Config{RootCAs: authorities, Certificates: []tls.Certificate{own}}
-	dial := func(network, address string, timeout time.Duration) (net.Conn, error) {
-		connection, err := tls.DialWithDialer(&net.Dialer{Timeout: timeout}, network, address, settings)
+	// The library would allow one second, also for the TLS handshake.
+	dial := func(network, address string, _ time.Duration) (net.Conn, error) {
+		connection, err := tls.DialWithDialer(&net.Dialer{Timeout: limit}, network, address, settings)
 		if err != nil {
 			must(0, err)
 		}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import socket
+import weakref
 import zlib
 from typing import TYPE_CHECKING
 
@@ -148,6 +149,23 @@ def test_a_time_in_milliseconds_trims_nothing(broker: Broker) -> None:
         assert "is read as an offset, but t ends at" in failure(f"topic trim t {options}")
     assert len(broker.records("t")) == 4
     assert [row["deleted"] for row in rows("topic trim t --before 3")] == [3, 1]
+
+
+@pytest.mark.parametrize("arguments", ["t --json", "t -p 7", "no/name"])
+@pytest.mark.usefixtures("broker")
+def test_a_failed_command_leaves_no_producer(monkeypatch: pytest.MonkeyPatch, arguments: str) -> None:
+    """It would connect again, and create its topic again after a deletion."""
+    made = []
+
+    class Watched(Producer):
+        def __init__(self, *settings: object, **options: object) -> None:
+            super().__init__(*settings, **options)
+            made.append(weakref.ref(self))
+
+    monkeypatch.setattr("confluent_kafka.Producer", Watched)
+    result = run(f"topic produce {arguments}", given=b"text\n")
+    assert result.exit_code == 1
+    assert {each() for each in made} == {None}
 
 
 def test_a_record_that_never_fits_the_queue_is_an_error(broker: Broker) -> None:

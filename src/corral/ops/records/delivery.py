@@ -66,7 +66,16 @@ class Delivery:
             # librdkafka refuses idempotence without acks=all.
             defaults["enable.idempotence"] = False
         self._producer = make_producer(session.properties, defaults, required)
-        self.partition_count = self._await_topic()
+        try:
+            self.partition_count = self._await_topic()
+        except BaseException:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        """End the producer's threads and connections, which a traceback would keep alive. Queued records are lost."""
+        # Older versions of confluent-kafka have no Producer.close, and in newer ones it waits for the queue.
+        del self._producer
 
     def _read_config(self, resource: ConfigResource, name: str) -> str | None:
         """None also if this user may not read it."""

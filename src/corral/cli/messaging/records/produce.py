@@ -205,6 +205,9 @@ def produce(
     except (DeliveryError, InputError, SchemaError, KeyboardInterrupt) as error:
         summary = "nothing was written" if delivery is None else delivery.summary()
         raise click.ClickException(f"{str(error) or 'interrupted'}; {summary}") from None
+    finally:
+        if delivery is not None:
+            delivery.close()
     if not quiet:
         click.echo(f"{counted(delivery.written, 'record')} written to {name}", err=True)
 

@@ -86,7 +86,7 @@ class Deletions:
             elif folder != topic:
                 empty = Extent(ends={claim.generation: 0}, generation=claim.generation)
                 await znodes.update(zookeeper, znodes.folder_path(folder), lambda _: empty.to_json())
-        await znodes.delete(zookeeper, path)
+        await znodes.delete_if_unchanged(zookeeper, path, deletion)
 
     async def _is_taken_over_since(self, topic: str, claim: Claim, decided_ms: int) -> bool:
         """A deletion that is recorded late must not hit the topic after it was restored again."""

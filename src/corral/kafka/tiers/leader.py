@@ -91,13 +91,13 @@ class _Term:
 class TierLeader:
     """Does nothing while this broker follows. All methods are for the thread of the event loop."""
 
-    def __init__(self, tier: Tier) -> None:
+    def __init__(self, tier: Tier, on_changed: Callable[[TierLeader], None]) -> None:
+        """``on_changed`` follows each call that may have changed the store."""
         self.tier = tier
         self.partition = tier.partition
         self.problems: dict[str, str] = {}
         """Why each job has failed the last time."""
-        self.changes = 0
-        """The number of calls that may have changed the store, and have ended."""
+        self._on_changed = on_changed
         self._context = tier.context
         self._term: _Term | None = None
         self._running: set[str] = set()
@@ -171,7 +171,7 @@ class TierLeader:
             self.leader_changed()
             raise
         finally:
-            self.changes += 1
+            self._on_changed(self)
 
     async def _put(self, term: _Term, name: str, content: bytes = b"") -> None:
         await self._change(term, partial(self._context.store.put, name, io.BytesIO(content)))

@@ -157,13 +157,11 @@ class Tiers:
         some = tuple(islice(rest, _PARTITIONS_AT_ONCE))
         for leader in some:
             if leader.partition.is_leader:
-                self._begin(self._lead(leader))
+                self._begin(leader.work())
         self._timer = self._loop.call_soon(self._work, rest) if some else self._schedule()
 
-    async def _lead(self, leader: TierLeader) -> None:
-        changes = leader.changes
-        await leader.work()
-        if leader.changes != changes and leader in self._deleted and self.find(leader.partition) is None:
+    def _store_changed(self, leader: TierLeader) -> None:
+        if leader in self._deleted and self.find(leader.partition) is None:
             self._delete(*self._deleted[leader])
 
     async def _repeat(self, action: str, period_ms: int, job: Callable[[], Awaitable[None]]) -> None:
@@ -249,11 +247,11 @@ class Tiers:
         if not partition.log.config.remote_storage_enable or partition.topic_id == NO_UUID:
             return
         if leader is None or leader.partition is not partition or leader.tier.is_closed:
-            leader = self._leaders[key] = TierLeader(Tier(partition, self.context))
+            leader = self._leaders[key] = TierLeader(Tier(partition, self.context), self._store_changed)
             partition.remote_log = leader.tier
         leader.leader_changed()
         if partition.is_leader:
-            self._begin(self._lead(leader))
+            self._begin(leader.work())
 
     def _lacks_files(self, partition: Partition) -> bool:
         """Whether the store may have records of a partition that begins without any on this broker."""
@@ -342,6 +340,8 @@ class Tiers:
         """End all work. What is being copied is copied again after the next start."""
         self._timer.cancel()
         self._replicas.on_leadership.remove(self._leadership_changed)
+        # Otherwise a cancelled write would begin another task.
+        self._deleted.clear()
         for task in tuple(self._tasks):
             task.cancel()
         for leader in self._leaders.values():

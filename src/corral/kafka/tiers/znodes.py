@@ -83,3 +83,11 @@ async def delete(zookeeper: Client, path: str) -> None:
     """Delete a subtree, which need not exist. Raises StoreError."""
     with as_store_error(path), suppress(NoNodeError):
         await zookeeper.delete_tree(path)
+
+
+async def delete_if_unchanged(zookeeper: Client, path: str, expected: Fields) -> None:
+    """Delete a znode if it still has this content. Raises StoreError."""
+    with as_store_error(path), suppress(BadVersionError, NoNodeError):
+        fields, version = await _read_versioned(zookeeper, path)
+        if fields == expected:
+            await zookeeper.delete(path, version=version)

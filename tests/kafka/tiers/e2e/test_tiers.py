@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import shutil
 import threading
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
 import pytest
 
@@ -25,6 +24,9 @@ from corral.kafka.protocol.messages.data import (
 from corral.kafka.protocol.messages.groups import FindCoordinatorRequest
 from corral.kafka.protocol.messages.share_groups import ShareGroupHeartbeatRequest
 from corral.kafka.protocol.messages.topics import DeleteTopicsRequest
+from corral.kafka.tiers import znodes
+from corral.kafka.tiers.copying import copy_segment
+from corral.kafka.tiers.ownership import Ownership
 from corral.kafka.tiers.stores import Folder, StoreError
 from tests.support.kafka.running_broker import KafkaConnection, running_broker, values_of
 from tests.support.kafka.share_worker import Worker, acquired
@@ -196,20 +198,7 @@ async def test_a_queue_gets_old_records(tmp_path: Path) -> None:
             assert found == [offset for offset, _ in RECORDS]
 
 
-@pytest.mark.real_time
-async def test_settings_that_do_not_go_together_are_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    put, describing, may_describe, has_described = Folder.put, *(threading.Event() for _ in range(3))
-
-    def put_slowly(store: Folder, name: str, content: Any) -> None:
-        if not name.endswith("/topic.json"):
-            put(store, name, content)
-            return
-        describing.set()
-        assert may_describe.wait(90)
-        put(store, name, content)
-        has_described.set()
-
-    monkeypatch.setattr(Folder, "put", put_slowly)
+async def test_settings_that_do_not_go_together_are_refused(tmp_path: Path) -> None:
     async with tiered_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
         await client.create_topic("t", retention_ms=1000)
         for changes, reason in (
@@ -226,22 +215,43 @@ async def test_settings_that_do_not_go_together_are_refused(tmp_path: Path, monk
         assert await configure(client, remote_storage_enable="true", retention_ms="-1") == (0, None)
         code, message = await configure(client, remote_storage_enable="false")
         assert (code, "remote.log.delete.on.disable=true" in str(message)) == (ErrorCode.INVALID_CONFIG, True)
-        await configure(client, segment_bytes="1000")
-        for _ in range(5):
-            await client.produce("t", b"x" * 500)
-        await until(describing.is_set)
-        await until(lambda: list((tmp_path / "store").rglob("*.json")))
-        changes = {"remote_storage_enable": "false", "remote_log_delete_on_disable": "true"}
-        assert await configure(client, **changes) == (0, None)
-        # Unlike rglob, os.walk skips a directory that is deleted meanwhile.
-        await until(
-            lambda: not any(name.endswith(".json") for *_, names in os.walk(tmp_path / "store") for name in names)
-        )
-        # What was under way then does not stay.
-        may_describe.set()
-        await until(has_described.is_set)
-        await until(lambda: not (tmp_path / "store/t").exists())
     async with running_broker(tmp_path / "other") as services, await KafkaConnection.open(services) as client:
         await client.create_topic("t")
         code, message = await configure(client, remote_storage_enable="true")
         assert (code, "remote.log.storage.system.enable" in str(message)) == (ErrorCode.INVALID_CONFIG, True)
+
+
+@pytest.mark.parametrize("order", ["after the deletion", "during the deletion's last step"])
+async def test_late_writes_do_not_stay_when_tiering_is_switched_off(tmp_path, monkeypatch, order):
+    change, delete = Ownership.change, znodes.delete
+    held = {}
+    folder = tmp_path / "store/t"
+
+    async def change_late(ownership, topic, claim, job, **options):
+        if job.func is copy_segment or job.args[0].endswith("/topic.json"):
+            release = held["copy" if job.func is copy_segment else "settings"] = asyncio.Event()
+            await release.wait()
+        return await change(ownership, topic, claim, job, **options)
+
+    async def delete_late(*arguments):
+        held["copy"].set()
+        await asyncio.sleep(1)
+        await delete(*arguments)
+
+    monkeypatch.setattr(Ownership, "change", change_late)
+    if order != "after the deletion":
+        monkeypatch.setattr(znodes, "delete", delete_late)
+    async with tiered_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
+        await client.create_topic("t", segment_bytes=1000, retention_ms=-1)
+        for _ in range(5):
+            await client.produce("t", b"x" * 500)
+        # The first round then begins both writes.
+        assert await configure(client, remote_storage_enable="true") == (0, None)
+        await until(lambda: len(held) == 2)
+        assert await configure(client, remote_storage_enable="false", remote_log_delete_on_disable="true") == (0, None)
+        await asyncio.sleep(10)
+        for write in ("copy", "settings"):
+            held[write].set()
+            await asyncio.sleep(10)
+            assert not folder.exists(), (write, list(folder.rglob("*")))
+        assert services.broker.tiers.context.copied_segments == 1

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from itertools import count
 from types import SimpleNamespace
 
@@ -26,12 +25,9 @@ class Parent:
 
 
 @pytest.mark.parametrize(("children", "new"), [(10, 1), (30_000, 0)])
-def test_only_a_long_list_rests_after_a_slow_read(children, new, monkeypatch) -> None:
+async def test_only_a_long_list_rests_after_a_slow_read(children, new, monkeypatch) -> None:
     monkeypatch.setattr(listings, "time", SimpleNamespace(monotonic=count().__next__))
 
-    async def scenario() -> None:
-        kept, parent = listings.Listings(), Parent(children)
-        first = await kept.names(parent, "/")
-        assert len(await kept.names(parent, "/")) == len(first) + new
-
-    asyncio.run(scenario())
+    kept, parent = listings.Listings(), Parent(children)
+    first = await kept.names(parent, "/")
+    assert len(await kept.names(parent, "/")) == len(first) + new

@@ -164,40 +164,34 @@ def test_claimed_items_are_left_out_until_the_claim_goes() -> None:
     assert drain(entries) == [item(1)]
 
 
-def test_closing_ends_the_watches_and_using_it_again_begins_new_ones() -> None:
+async def test_closing_ends_the_watches_and_using_it_again_begins_new_ones() -> None:
     client = FakeClient(entries=[item(1)], taken=[])
 
-    async def main() -> None:
-        entries = make(client, claims=CLAIMS)
-        await entries.close()
-        await entries.refresh()
-        assert set(client.callbacks) == {ITEMS, CLAIMS}
-        await entries.close()
-        assert not client.callbacks
-        client.children[ITEMS] = [item(2)]
-        await entries.refresh()
-        assert drain(entries) == [item(2)]
-
-    asyncio.run(main())
+    entries = make(client, claims=CLAIMS)
+    await entries.close()
+    await entries.refresh()
+    assert set(client.callbacks) == {ITEMS, CLAIMS}
+    await entries.close()
+    assert not client.callbacks
+    client.children[ITEMS] = [item(2)]
+    await entries.refresh()
+    assert drain(entries) == [item(2)]
 
 
-def test_only_a_part_of_a_long_queue_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_a_part_of_a_long_queue_is_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "WINDOW_MIN", 5)
     client = FakeClient(entries=[item(number) for number in range(100)])
 
-    async def main() -> None:
-        entries = make(client)
-        await entries.refresh()
-        client.tell(EventKind.CREATED, ITEMS, item(100))
-        client.tell(EventKind.CREATED, ITEMS, item(0, 1))
-        assert drain(entries) == [item(0, 1), *[item(number) for number in range(10)]]
-        client.children[ITEMS] = [item(number) for number in range(10, 13)]
-        await entries.refresh()
-        assert drain(entries) == [item(number) for number in range(10, 13)]
-        await entries.refresh()
-        assert client.listings == 2
-
-    asyncio.run(main())
+    entries = make(client)
+    await entries.refresh()
+    client.tell(EventKind.CREATED, ITEMS, item(100))
+    client.tell(EventKind.CREATED, ITEMS, item(0, 1))
+    assert drain(entries) == [item(0, 1), *[item(number) for number in range(10)]]
+    client.children[ITEMS] = [item(number) for number in range(10, 13)]
+    await entries.refresh()
+    assert drain(entries) == [item(number) for number in range(10, 13)]
+    await entries.refresh()
+    assert client.listings == 2
 
 
 def test_names_before_a_bound_only() -> None:

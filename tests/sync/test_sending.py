@@ -82,99 +82,81 @@ def blocking_call(body: bytes = b"") -> Call:
     return Call(OpCode.GET_DATA, body, decode_nothing, future, "/asked", repeatable=True)
 
 
-def test_requests_keep_their_order_whoever_sends_them() -> None:
-    async def main() -> None:
-        with established() as (connection, _, far, _):
-            connection.open_to_threads()
-            first, third = blocking_call(), blocking_call()
-            assert connection.send_at_once(first)
-            assert [xid for xid, _ in far.take()] == [1]
-            second = ask(connection)
-            assert not connection.send_at_once(third), "the loop has not sent the second yet"
-            connection.send(third)
-            await asyncio.sleep(0)
-            assert [xid for xid, _ in far.take()] == [2, 3]
-            assert [each.xid for each in connection.in_flight] == [1, 2, 3]
-            connection.data_received(reply(1) + reply(2) + reply(3))
-            assert first.future.done()
-            assert second.future.done()
-            assert third.future.done()
-
-    asyncio.run(main())
+async def test_requests_keep_their_order_whoever_sends_them() -> None:
+    with established() as (connection, _, far, _):
+        connection.open_to_threads()
+        first, third = blocking_call(), blocking_call()
+        assert connection.send_at_once(first)
+        assert [xid for xid, _ in far.take()] == [1]
+        second = ask(connection)
+        assert not connection.send_at_once(third), "the loop has not sent the second yet"
+        connection.send(third)
+        await asyncio.sleep(0)
+        assert [xid for xid, _ in far.take()] == [2, 3]
+        assert [each.xid for each in connection.in_flight] == [1, 2, 3]
+        connection.data_received(reply(1) + reply(2) + reply(3))
+        assert first.future.done()
+        assert second.future.done()
+        assert third.future.done()
 
 
-def test_what_a_connection_begins_with_goes_first() -> None:
-    async def main() -> None:
-        with established() as (connection, _, far, _):
-            assert not connection.send_at_once(blocking_call()), "the credentials have not been handed over"
-            connection.send_aside(Xid.AUTH, OpCode.AUTH, b"", lambda error: None)
-            connection.open_to_threads()
-            assert not connection.send_at_once(blocking_call()), "they have not been sent"
-            await asyncio.sleep(0)
-            assert connection.send_at_once(blocking_call())
-            assert far.take() == [(Xid.AUTH, OpCode.AUTH), (1, OpCode.GET_DATA)]
-
-    asyncio.run(main())
+async def test_what_a_connection_begins_with_goes_first() -> None:
+    with established() as (connection, _, far, _):
+        assert not connection.send_at_once(blocking_call()), "the credentials have not been handed over"
+        connection.send_aside(Xid.AUTH, OpCode.AUTH, b"", lambda error: None)
+        connection.open_to_threads()
+        assert not connection.send_at_once(blocking_call()), "they have not been sent"
+        await asyncio.sleep(0)
+        assert connection.send_at_once(blocking_call())
+        assert far.take() == [(Xid.AUTH, OpCode.AUTH), (1, OpCode.GET_DATA)]
 
 
-def test_nothing_overtakes_what_the_transport_keeps() -> None:
-    async def main() -> None:
-        with established() as (connection, wire, far, _):
-            connection.open_to_threads()
-            wire.waiting = 1
-            assert not connection.send_at_once(blocking_call())
-            wire.waiting = 0
-            assert connection.send_at_once(blocking_call())
-            assert len(far.take()) == 1
-
-    asyncio.run(main())
+async def test_nothing_overtakes_what_the_transport_keeps() -> None:
+    with established() as (connection, wire, far, _):
+        connection.open_to_threads()
+        wire.waiting = 1
+        assert not connection.send_at_once(blocking_call())
+        wire.waiting = 0
+        assert connection.send_at_once(blocking_call())
+        assert len(far.take()) == 1
 
 
-def test_nothing_goes_past_tls_or_to_a_connection_that_has_ended() -> None:
-    async def main() -> None:
-        with established(tls=True) as (connection, _, _, _):
-            connection.open_to_threads()
-            assert not connection.send_at_once(blocking_call())
-        with established() as (connection, _, far, _):
-            connection.open_to_threads()
-            connection.abort("by order of the test")
-            assert not connection.send_at_once(blocking_call())
-            assert far.take() == []
-
-    asyncio.run(main())
+async def test_nothing_goes_past_tls_or_to_a_connection_that_has_ended() -> None:
+    with established(tls=True) as (connection, _, _, _):
+        connection.open_to_threads()
+        assert not connection.send_at_once(blocking_call())
+    with established() as (connection, _, far, _):
+        connection.open_to_threads()
+        connection.abort("by order of the test")
+        assert not connection.send_at_once(blocking_call())
+        assert far.take() == []
 
 
-def test_the_rest_of_a_request_goes_before_all_others() -> None:
-    async def main() -> None:
-        with established() as (connection, _, far, _):
-            connection.open_to_threads()
-            far.near.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
-            assert connection.send_at_once(blocking_call(bytes(200_000)))
-            assert far.take() == [], "only a part of it"
-            assert not connection.send_at_once(blocking_call())
-            ask(connection)
-            far.near.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)
-            await asyncio.sleep(0)
-            assert [xid for xid, _ in far.take()] == [1, 2]
-
-    asyncio.run(main())
+async def test_the_rest_of_a_request_goes_before_all_others() -> None:
+    with established() as (connection, _, far, _):
+        connection.open_to_threads()
+        far.near.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+        assert connection.send_at_once(blocking_call(bytes(200_000)))
+        assert far.take() == [], "only a part of it"
+        assert not connection.send_at_once(blocking_call())
+        ask(connection)
+        far.near.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)
+        await asyncio.sleep(0)
+        assert [xid for xid, _ in far.take()] == [1, 2]
 
 
-def test_a_broken_socket_ends_the_connection_with_the_call_in_flight() -> None:
-    async def main() -> None:
-        with established() as (connection, _, far, told):
-            connection.open_to_threads()
-            far.end.close()
-            call = blocking_call()
-            assert connection.send_at_once(call)
-            assert list(connection.in_flight) == [call]
-            await asyncio.sleep(0)
-            assert len(told.ends) == 1
-
-    asyncio.run(main())
+async def test_a_broken_socket_ends_the_connection_with_the_call_in_flight() -> None:
+    with established() as (connection, _, far, told):
+        connection.open_to_threads()
+        far.end.close()
+        call = blocking_call()
+        assert connection.send_at_once(call)
+        assert list(connection.in_flight) == [call]
+        await asyncio.sleep(0)
+        assert len(told.ends) == 1
 
 
-def test_a_reply_proves_nothing_about_later_than_its_request() -> None:
+async def test_a_reply_proves_nothing_about_later_than_its_request() -> None:
     class Later:
         """The loop, with its clock put forward."""
 
@@ -187,25 +169,22 @@ def test_a_reply_proves_nothing_about_later_than_its_request() -> None:
         def time(self) -> float:
             return self._loop.time() + 1000
 
-    async def main() -> None:
-        loop: Any = asyncio.get_running_loop()
-        for by_thread in (False, True):
-            with established() as (connection, _, _, _):
-                connection.open_to_threads()
+    loop: Any = asyncio.get_running_loop()
+    for by_thread in (False, True):
+        with established() as (connection, _, _, _):
+            connection.open_to_threads()
+            ask(connection)
+            await asyncio.sleep(0)
+            if by_thread:
+                assert connection.send_at_once(blocking_call())
+            else:
                 ask(connection)
                 await asyncio.sleep(0)
-                if by_thread:
-                    assert connection.send_at_once(blocking_call())
-                else:
-                    ask(connection)
-                    await asyncio.sleep(0)
-                connection.data_received(reply(1))
-                connection._loop = Later(loop)  # type: ignore[assignment]
-                connection._ping(connection._loop.time())
-                connection.data_received(reply(2))
-                assert connection.acknowledged_at < loop.time() + 500
-                connection.data_received(reply(Xid.PING))
-                assert connection.acknowledged_at > loop.time() + 500
-                connection._loop = loop
-
-    asyncio.run(main())
+            connection.data_received(reply(1))
+            connection._loop = Later(loop)  # type: ignore[assignment]
+            connection._ping(connection._loop.time())
+            connection.data_received(reply(2))
+            assert connection.acknowledged_at < loop.time() + 500
+            connection.data_received(reply(Xid.PING))
+            assert connection.acknowledged_at > loop.time() + 500
+            connection._loop = loop

@@ -64,9 +64,6 @@ def test_only_a_refusal_without_silence_means_that_no_program_runs(addresses, er
         dial_name(*addresses)
 
 
-def test_a_text_that_cannot_be_a_host_name_is_not_found():
-    async def main():
-        with pytest.raises(socket.gaierror):
-            await dial(asyncio.Protocol, "a" * 70 + ".example", 1, timeout_s=10)
-
-    asyncio.run(main())
+async def test_a_text_that_cannot_be_a_host_name_is_not_found():
+    with pytest.raises(socket.gaierror):
+        await dial(asyncio.Protocol, "a" * 70 + ".example", 1, timeout_s=10)

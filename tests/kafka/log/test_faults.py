@@ -103,24 +103,19 @@ def test_files_of_others_in_the_directory_of_a_log_are_left_alone(tmp_path: Path
     assert names <= {path.name for path in (tmp_path / "t-0").iterdir()}
 
 
-def test_segments_may_go_before_their_compaction_begins(tmp_path: Path) -> None:
-    async def run() -> None:
-        config = replace(
-            SMALL, cleanup_policy=frozenset({"compact", "delete"}), retention_bytes=0, file_delete_delay_ms=0
-        )
-        manager = opened(tmp_path, config_of=lambda _: config)
-        log = filled(manager, "t", *[b"value"] * 20)
-        log.flush()
-        filled(manager, "u")
-        worker = manager._machine.worker("compaction", asyncio.get_running_loop())
-        choosing = Cleaner(manager, worker, Clock()).choose()
-        next(choosing)
-        assert retain(log, 0)
-        list(choosing)
-        worker.stop()
-        manager.close()
-
-    asyncio.run(run())
+async def test_segments_may_go_before_their_compaction_begins(tmp_path: Path) -> None:
+    config = replace(SMALL, cleanup_policy=frozenset({"compact", "delete"}), retention_bytes=0, file_delete_delay_ms=0)
+    manager = opened(tmp_path, config_of=lambda _: config)
+    log = filled(manager, "t", *[b"value"] * 20)
+    log.flush()
+    filled(manager, "u")
+    worker = manager._machine.worker("compaction", asyncio.get_running_loop())
+    choosing = Cleaner(manager, worker, Clock()).choose()
+    next(choosing)
+    assert retain(log, 0)
+    list(choosing)
+    worker.stop()
+    manager.close()
 
 
 def test_a_broker_starts_without_a_disk_that_cannot_be_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -120,37 +120,31 @@ def test_a_failed_sync_takes_the_directory_offline(tmp_path: Path) -> None:
     assert failures == [(tmp_path, [("t", 0)])]
 
 
-def test_a_closed_segment_is_synced_without_the_one_that_is_written(tmp_path: Path) -> None:
-    async def test() -> None:
-        manager = opened(tmp_path)
-        manager.start(asyncio.get_running_loop())
-        log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
-        log.append(batch(b"a"), leader_epoch=0, now_ms=0)
-        log.roll(0)
-        log.append(batch(b"b"), leader_epoch=0, now_ms=0)
-        await until(lambda: log.synced.recovery_point)
-        assert log.synced.recovery_point == 1
-        manager.close()
-
-    asyncio.run(test())
+async def test_a_closed_segment_is_synced_without_the_one_that_is_written(tmp_path: Path) -> None:
+    manager = opened(tmp_path)
+    manager.start(asyncio.get_running_loop())
+    log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
+    log.append(batch(b"a"), leader_epoch=0, now_ms=0)
+    log.roll(0)
+    log.append(batch(b"b"), leader_epoch=0, now_ms=0)
+    await until(lambda: log.synced.recovery_point)
+    assert log.synced.recovery_point == 1
+    manager.close()
 
 
-def test_with_flush_messages_records_are_synced_before_they_may_be_acknowledged(tmp_path: Path) -> None:
-    async def run() -> None:
-        manager = opened(tmp_path, config_of=lambda _: LogConfig(flush_messages=1))
-        manager.start(asyncio.get_running_loop())
-        flushed = []
-        manager.on_flushed = flushed.append
-        log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
-        for value in (b"a", b"b", b"c"):
-            log.append(batch(value), leader_epoch=0, now_ms=0)
-        assert log.acknowledged_end == 0
-        await until(lambda: log.acknowledged_end == 3)
-        # The second and the third record shared a sync.
-        assert flushed == [log, log]
-        manager.close()
-
-    asyncio.run(run())
+async def test_with_flush_messages_records_are_synced_before_they_may_be_acknowledged(tmp_path: Path) -> None:
+    manager = opened(tmp_path, config_of=lambda _: LogConfig(flush_messages=1))
+    manager.start(asyncio.get_running_loop())
+    flushed = []
+    manager.on_flushed = flushed.append
+    log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
+    for value in (b"a", b"b", b"c"):
+        log.append(batch(value), leader_epoch=0, now_ms=0)
+    assert log.acknowledged_end == 0
+    await until(lambda: log.acknowledged_end == 3)
+    # The second and the third record shared a sync.
+    assert flushed == [log, log]
+    manager.close()
 
 
 @pytest.mark.parametrize("is_truncated", [False, True])
@@ -218,59 +212,53 @@ def test_producers_first_expire_after_a_whole_interval(tmp_path: Path) -> None:
     asyncio.run(run())
 
 
-def test_a_log_moves_to_another_directory_while_it_is_written(tmp_path: Path) -> None:
-    async def run() -> None:
-        manager = opened(tmp_path / "a", tmp_path / "b", config_of=lambda _: LogConfig(segment_bytes=50_000))
-        first, second = manager.directories
-        manager.start(asyncio.get_running_loop())
-        log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
-        assert manager.directory_of(log) is first
-        written = []
+async def test_a_log_moves_to_another_directory_while_it_is_written(tmp_path: Path) -> None:
+    manager = opened(tmp_path / "a", tmp_path / "b", config_of=lambda _: LogConfig(segment_bytes=50_000))
+    first, second = manager.directories
+    manager.start(asyncio.get_running_loop())
+    log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
+    assert manager.directory_of(log) is first
+    written = []
 
-        def write(count: int) -> None:
-            for _ in range(count):
-                written.append((len(written), b"%d" % len(written) * 100))
-                log.append(batch(written[-1][1]), leader_epoch=0, now_ms=0)
+    def write(count: int) -> None:
+        for _ in range(count):
+            written.append((len(written), b"%d" % len(written) * 100))
+            log.append(batch(written[-1][1]), leader_epoch=0, now_ms=0)
 
-        write(1000)
-        log.delete_before(0)
-        assert manager.move("t", 0, second)
-        while manager.moves.running:
-            # The disk and the processor may be too slow for a copy that catches up with an endless stream.
-            write(10 if len(written) < 10_000 else 0)
-            await asyncio.sleep(0)
-        write(10)
-        assert manager.directory_of(log) is second
-        assert (first.logs, list(second.logs)) == ({}, [("t", 0)])
-        assert everything(log) == written
-        assert not manager.move("later", 3, second)
-        assert manager.directory_of(manager.get_or_create("later", 3, TOPIC_ID, is_new=True)) is second
-        await until(lambda: not list(tmp_path.glob("a/t-0*")))
-        manager.close()
-        again = opened(tmp_path / "a", tmp_path / "b")
-        assert everything(again.get_or_create("t", 0, TOPIC_ID)) == written
-        again.close()
-
-    asyncio.run(run())
+    write(1000)
+    log.delete_before(0)
+    assert manager.move("t", 0, second)
+    while manager.moves.running:
+        # The disk and the processor may be too slow for a copy that catches up with an endless stream.
+        write(10 if len(written) < 10_000 else 0)
+        await asyncio.sleep(0)
+    write(10)
+    assert manager.directory_of(log) is second
+    assert (first.logs, list(second.logs)) == ({}, [("t", 0)])
+    assert everything(log) == written
+    assert not manager.move("later", 3, second)
+    assert manager.directory_of(manager.get_or_create("later", 3, TOPIC_ID, is_new=True)) is second
+    await until(lambda: not list(tmp_path.glob("a/t-0*")))
+    manager.close()
+    again = opened(tmp_path / "a", tmp_path / "b")
+    assert everything(again.get_or_create("t", 0, TOPIC_ID)) == written
+    again.close()
 
 
-def test_moves_keep_to_their_rate_until_it_is_changed(tmp_path: Path) -> None:
-    async def run() -> None:
-        slow = ManagerSettings(replica_alter_log_dirs_io_max_bytes_per_second=100)
-        manager = opened(tmp_path / "a", tmp_path / "b", settings=slow)
-        manager.start(asyncio.get_running_loop())
-        log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
-        for _ in range(3):
-            log.append(batch(bytes(900_000)), leader_epoch=0, now_ms=0)
-        manager.move("t", 0, manager.directories[1])
-        (move,) = manager.moves.running.values()
-        await until(lambda: move.copy.end_offset == 1)
-        manager.settings = ManagerSettings()
-        await until(lambda: not manager.moves.running)
-        assert log.directory.parent == tmp_path / "b"
-        manager.close()
-
-    asyncio.run(run())
+async def test_moves_keep_to_their_rate_until_it_is_changed(tmp_path: Path) -> None:
+    slow = ManagerSettings(replica_alter_log_dirs_io_max_bytes_per_second=100)
+    manager = opened(tmp_path / "a", tmp_path / "b", settings=slow)
+    manager.start(asyncio.get_running_loop())
+    log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
+    for _ in range(3):
+        log.append(batch(bytes(900_000)), leader_epoch=0, now_ms=0)
+    manager.move("t", 0, manager.directories[1])
+    (move,) = manager.moves.running.values()
+    await until(lambda: move.copy.end_offset == 1)
+    manager.settings = ManagerSettings()
+    await until(lambda: not manager.moves.running)
+    assert log.directory.parent == tmp_path / "b"
+    manager.close()
 
 
 def test_compacted_topics_are_compacted_on_schedule(tmp_path: Path) -> None:
@@ -304,26 +292,23 @@ def test_a_file_that_a_power_failure_has_emptied_names_no_topic(tmp_path: Path) 
         assert read_topic_id(path) is None
 
 
-def test_what_was_not_synced_before_a_crash_can_be_read_after_the_start(tmp_path: Path) -> None:
-    async def test() -> None:
-        config = LogConfig(flush_messages=1)
-        crashed = opened(tmp_path, config_of=lambda topic: config)
-        log = crashed.get_or_create("events", 0, TOPIC_ID)
-        log.append(batch(b"one"), leader_epoch=0, now_ms=0)
-        log.synced.recovery_point = 0
-        for directory in crashed.directories:
-            directory.close()
-        manager = opened(tmp_path, config_of=lambda topic: config)
-        flushed = asyncio.Event()
-        manager.on_flushed = lambda _: flushed.set()
-        manager.start(asyncio.get_running_loop())
-        await asyncio.wait_for(flushed.wait(), 60)
-        found = manager.find("events", 0)
-        assert found is not None
-        assert found.acknowledged_end == found.end_offset == 1
-        manager.close()
-
-    asyncio.run(test())
+async def test_what_was_not_synced_before_a_crash_can_be_read_after_the_start(tmp_path: Path) -> None:
+    config = LogConfig(flush_messages=1)
+    crashed = opened(tmp_path, config_of=lambda topic: config)
+    log = crashed.get_or_create("events", 0, TOPIC_ID)
+    log.append(batch(b"one"), leader_epoch=0, now_ms=0)
+    log.synced.recovery_point = 0
+    for directory in crashed.directories:
+        directory.close()
+    manager = opened(tmp_path, config_of=lambda topic: config)
+    flushed = asyncio.Event()
+    manager.on_flushed = lambda _: flushed.set()
+    manager.start(asyncio.get_running_loop())
+    await asyncio.wait_for(flushed.wait(), 60)
+    found = manager.find("events", 0)
+    assert found is not None
+    assert found.acknowledged_end == found.end_offset == 1
+    manager.close()
 
 
 def test_flush_ms_takes_effect_on_a_log_that_is_open(tmp_path: Path) -> None:

@@ -24,36 +24,30 @@ def started(directory: Path, clock: HandClock, segments: int):
     return manager, log
 
 
-def test_deleting_all_records_frees_their_files(tmp_path: Path) -> None:
-    async def run() -> None:
-        manager, log = started(tmp_path, HandClock(), 3)
-        log.delete_before(3)
-        manager.advance()
-        assert [path.stat().st_size for path in (tmp_path / "t-0").glob("*.log")] == [0]
-        log.append(batch(b"new"), leader_epoch=0, now_ms=0)
-        manager.close()
-        manager = opened(tmp_path)
-        assert everything(manager.find("t", 0)) == [(3, b"new")]
-        manager.close()
-
-    asyncio.run(run())
+async def test_deleting_all_records_frees_their_files(tmp_path: Path) -> None:
+    manager, log = started(tmp_path, HandClock(), 3)
+    log.delete_before(3)
+    manager.advance()
+    assert [path.stat().st_size for path in (tmp_path / "t-0").glob("*.log")] == [0]
+    log.append(batch(b"new"), leader_epoch=0, now_ms=0)
+    manager.close()
+    manager = opened(tmp_path)
+    assert everything(manager.find("t", 0)) == [(3, b"new")]
+    manager.close()
 
 
-def test_many_segments_go_in_turns_and_only_while_the_topic_is_known(tmp_path: Path) -> None:
-    async def run() -> None:
-        clock = HandClock()
-        manager, log = started(tmp_path, clock, 101)
-        log.delete_before(100)
-        manager.advance()
-        first = log.first_stored_offset
-        assert 0 < first < 100
-        manager.is_known = lambda *_: False
-        manager.advance()
-        assert log.first_stored_offset == first
-        manager.is_known = lambda *_: True
-        clock.now_ms += 10
-        manager.advance()
-        assert log.first_stored_offset == 100
-        manager.abandon()
-
-    asyncio.run(run())
+async def test_many_segments_go_in_turns_and_only_while_the_topic_is_known(tmp_path: Path) -> None:
+    clock = HandClock()
+    manager, log = started(tmp_path, clock, 101)
+    log.delete_before(100)
+    manager.advance()
+    first = log.first_stored_offset
+    assert 0 < first < 100
+    manager.is_known = lambda *_: False
+    manager.advance()
+    assert log.first_stored_offset == first
+    manager.is_known = lambda *_: True
+    clock.now_ms += 10
+    manager.advance()
+    assert log.first_stored_offset == 100
+    manager.abandon()

@@ -69,25 +69,22 @@ def test_the_copy_of_a_move_stays_if_the_original_is_lost(tmp_path: Path) -> Non
     asyncio.run(test())
 
 
-def test_many_moves_take_turns(tmp_path: Path) -> None:
-    async def test() -> None:
-        manager = opened(tmp_path / "a", tmp_path / "b")
-        manager.start(asyncio.get_running_loop())
-        target = manager.directories[1]
-        manager.cordoned = frozenset({target.path})
-        for partition in range(20):
-            log = manager.get_or_create("t", partition, TOPIC_ID, is_new=True)
-            log.append(batch(b"x" * (100_000 if partition % 2 else 1)), leader_epoch=0, now_ms=0)
-        manager.cordoned = frozenset()
-        for partition in range(20):
-            manager.move("t", partition, target)
-        for partition in (1, 19):
-            manager.delete("t", partition)
-        await until(lambda: not manager.moves.running)
-        assert [len(everything(log)) for log in target.logs.values()] == [1] * 18
-        manager.close()
-
-    asyncio.run(test())
+async def test_many_moves_take_turns(tmp_path: Path) -> None:
+    manager = opened(tmp_path / "a", tmp_path / "b")
+    manager.start(asyncio.get_running_loop())
+    target = manager.directories[1]
+    manager.cordoned = frozenset({target.path})
+    for partition in range(20):
+        log = manager.get_or_create("t", partition, TOPIC_ID, is_new=True)
+        log.append(batch(b"x" * (100_000 if partition % 2 else 1)), leader_epoch=0, now_ms=0)
+    manager.cordoned = frozenset()
+    for partition in range(20):
+        manager.move("t", partition, target)
+    for partition in (1, 19):
+        manager.delete("t", partition)
+    await until(lambda: not manager.moves.running)
+    assert [len(everything(log)) for log in target.logs.values()] == [1] * 18
+    manager.close()
 
 
 def test_a_new_topic_does_not_take_over_a_log_without_an_id(tmp_path: Path) -> None:

@@ -134,40 +134,31 @@ def test_c_takes_a_damaged_batch_only_if_python_reads_the_same() -> None:
         assert list(fast.batches()) == list(reference.batches())
 
 
-def test_a_small_partition_does_not_wait_and_compaction_restarts_a_load(tmp_path: Path) -> None:
-    async def test() -> None:
-        broker = Broker(tmp_path)
-        large = broker.lead(draw_batches(1, 500))
-        broker.lead(draw_batches(2, 2), index=1)
-        assert await broker.served_after(30) == [1]
-        broker.coordinator.unload(1)
-        large.log.segments = [broker.segment(draw_batches(3, 4))]
-        assert await broker.served_after() == [0]
-        broker.assert_has(draw_batches(3, 4))
-
-    asyncio.run(test())
+async def test_a_small_partition_does_not_wait_and_compaction_restarts_a_load(tmp_path: Path) -> None:
+    broker = Broker(tmp_path)
+    large = broker.lead(draw_batches(1, 500))
+    broker.lead(draw_batches(2, 2), index=1)
+    assert await broker.served_after(30) == [1]
+    broker.coordinator.unload(1)
+    large.log.segments = [broker.segment(draw_batches(3, 4))]
+    assert await broker.served_after() == [0]
+    broker.assert_has(draw_batches(3, 4))
 
 
-def test_a_load_follows_the_leadership(tmp_path: Path) -> None:
-    async def test() -> None:
-        broker = Broker(tmp_path)
-        partition = broker.lead(draw_batches(1, 20))
-        await broker.served_after(3)
-        # Another broker may have led in epoch 5, so the partition is loaded again in epoch 6.
-        for epoch, is_leader, at_once in ((2, False, []), (3, True, []), (4, True, [0]), (6, True, [])):
-            partition.leader_epoch, partition.is_leader = epoch, is_leader
-            broker.role_changed(partition)
-            assert await broker.served_after(0) == at_once
-            assert await broker.served_after() == [0] * is_leader
-
-    asyncio.run(test())
+async def test_a_load_follows_the_leadership(tmp_path: Path) -> None:
+    broker = Broker(tmp_path)
+    partition = broker.lead(draw_batches(1, 20))
+    await broker.served_after(3)
+    # Another broker may have led in epoch 5, so the partition is loaded again in epoch 6.
+    for epoch, is_leader, at_once in ((2, False, []), (3, True, []), (4, True, [0]), (6, True, [])):
+        partition.leader_epoch, partition.is_leader = epoch, is_leader
+        broker.role_changed(partition)
+        assert await broker.served_after(0) == at_once
+        assert await broker.served_after() == [0] * is_leader
 
 
-def test_a_damaged_journal_is_not_served(tmp_path: Path) -> None:
-    async def test() -> None:
-        broker = Broker(tmp_path)
-        broker.lead([*draw_batches(1, 3), bytes(100)])
-        assert await broker.served_after() == []
-        assert broker.failures
-
-    asyncio.run(test())
+async def test_a_damaged_journal_is_not_served(tmp_path: Path) -> None:
+    broker = Broker(tmp_path)
+    broker.lead([*draw_batches(1, 3), bytes(100)])
+    assert await broker.served_after() == []
+    assert broker.failures

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import shutil
 from pathlib import Path
 
@@ -47,92 +46,80 @@ async def is_refused(nodes: Nodes, node_id: int, reason: str) -> None:
     assert file_contents(nodes.data(node_id)) == before
 
 
-def test_other_static_voters_are_refused_and_dynamic_ones_are_the_way(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with Nodes(tmp_path, range(1, 6)) as nodes:
-            await begin(nodes, 1, 2, 3)
-            await nodes.stop(1, 2, 3)
-            for ids in ((1,), (1, 2), (1, 2, 4), (1, 2, 3, 4, 5)):
-                set_voters(nodes, *ids)
-                await is_refused(nodes, 1, "replace the key by controller.quorum.bootstrap.servers")
+async def test_other_static_voters_are_refused_and_dynamic_ones_are_the_way(tmp_path: Path) -> None:
+    async with Nodes(tmp_path, range(1, 6)) as nodes:
+        await begin(nodes, 1, 2, 3)
+        await nodes.stop(1, 2, 3)
+        for ids in ((1,), (1, 2), (1, 2, 4), (1, 2, 3, 4, 5)):
+            set_voters(nodes, *ids)
+            await is_refused(nodes, 1, "replace the key by controller.quorum.bootstrap.servers")
 
-            set_voters(nodes, 1, 4, 5)
-            before = file_contents(nodes.data(1))
-            await nodes.start(1, waits=False)
-            await until_warned(nodes, 1)
-            await nodes.start(4, 5, waits=False)
-            await until_warned(nodes, 4, 5)
-            assert all(node.member.status().leader_id is None for node in nodes.running.values())
-            await nodes.stop(4, 5, 1)
-            assert file_contents(nodes.data(1)) == before
+        set_voters(nodes, 1, 4, 5)
+        before = file_contents(nodes.data(1))
+        await nodes.start(1, waits=False)
+        await until_warned(nodes, 1)
+        await nodes.start(4, 5, waits=False)
+        await until_warned(nodes, 4, 5)
+        assert all(node.member.status().leader_id is None for node in nodes.running.values())
+        await nodes.stop(4, 5, 1)
+        assert file_contents(nodes.data(1)) == before
 
-            for node_id in (1, 2, 3, 4):
-                nodes.write(node_id, nodes.bootstrap(1, 2, 3))
-            await nodes.start(1, 2, 3, 4)
-            await nodes.until_served(4)
-            await nodes.running[1].quorum.add_voter(4, nodes.config(4).node.own_address)
-            await nodes.running[1].quorum.remove_voter(3)
-            await until_whole(nodes, 1, 2, 4)
-
-    asyncio.run(scenario())
+        for node_id in (1, 2, 3, 4):
+            nodes.write(node_id, nodes.bootstrap(1, 2, 3))
+        await nodes.start(1, 2, 3, 4)
+        await nodes.until_served(4)
+        await nodes.running[1].quorum.add_voter(4, nodes.config(4).node.own_address)
+        await nodes.running[1].quorum.remove_voter(3)
+        await until_whole(nodes, 1, 2, 4)
 
 
 @pytest.mark.parametrize("is_restarted_first", [True, False])
-def test_a_single_static_voter_gets_others(tmp_path: Path, is_restarted_first: bool) -> None:
-    async def scenario() -> None:
-        async with Nodes(tmp_path, (1, 2, 3)) as nodes:
-            await begin(nodes, 1)
-            set_voters(nodes, 1, 2, 3)
-            for node_id in (1, 2, 3) if is_restarted_first else (3, 2, 1):
-                await nodes.stop(*nodes.running.keys() & {node_id})
-                await nodes.start(node_id, waits=False)
-                await until_warned(nodes, node_id)
-            await until_whole(nodes, 1, 2, 3)
-            await nodes.stop(1)
-            set_voters(nodes, 1)
-            await is_refused(nodes, 1, "belongs to the voters")
-
-    asyncio.run(scenario())
+async def test_a_single_static_voter_gets_others(tmp_path: Path, is_restarted_first: bool) -> None:
+    async with Nodes(tmp_path, (1, 2, 3)) as nodes:
+        await begin(nodes, 1)
+        set_voters(nodes, 1, 2, 3)
+        for node_id in (1, 2, 3) if is_restarted_first else (3, 2, 1):
+            await nodes.stop(*nodes.running.keys() & {node_id})
+            await nodes.start(node_id, waits=False)
+            await until_warned(nodes, node_id)
+        await until_whole(nodes, 1, 2, 3)
+        await nodes.stop(1)
+        set_voters(nodes, 1)
+        await is_refused(nodes, 1, "belongs to the voters")
 
 
-def test_a_longer_list_without_a_leader_can_be_taken_back(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with Nodes(tmp_path, (1, 2, 3)) as nodes:
-            await begin(nodes, 1)
-            await nodes.stop(1)
-            set_voters(nodes, 1, 2, 3)
-            await nodes.start(1, waits=False)
-            await until(lambda: nodes.running[1].peer)
-            await nodes.stop(1)
-            set_voters(nodes, 1)
-            await nodes.start(1)
-            await until_whole(nodes, 1)
-
-    asyncio.run(scenario())
+async def test_a_longer_list_without_a_leader_can_be_taken_back(tmp_path: Path) -> None:
+    async with Nodes(tmp_path, (1, 2, 3)) as nodes:
+        await begin(nodes, 1)
+        await nodes.stop(1)
+        set_voters(nodes, 1, 2, 3)
+        await nodes.start(1, waits=False)
+        await until(lambda: nodes.running[1].peer)
+        await nodes.stop(1)
+        set_voters(nodes, 1)
+        await nodes.start(1)
+        await until_whole(nodes, 1)
 
 
-def test_wrong_volumes_are_refused_and_new_ones_rejoin(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with Nodes(tmp_path, (1, 2, 3)) as nodes:
-            nodes.write(1, nodes.voters(1), "cluster.id=other")
-            await nodes.start(1)
-            await nodes.stop(1)
-            foreign = nodes.data(1).rename(tmp_path / "foreign")
-            await begin(nodes, 1, 2, 3)
-            await nodes.lose_disk(1)
-            await until(lambda: all(nodes.running[n].peer.leader in (2, 3) for n in (2, 3)))
-            for volume, reason in ((foreign, "belongs to cluster other"), (nodes.data(2), "belongs to node 2")):
-                shutil.copytree(volume, nodes.data(1))
-                await is_refused(nodes, 1, reason)
-                shutil.rmtree(nodes.data(1))
-            await nodes.start(1)
-            await until_whole(nodes, 1, 2, 3)
+async def test_wrong_volumes_are_refused_and_new_ones_rejoin(tmp_path: Path) -> None:
+    async with Nodes(tmp_path, (1, 2, 3)) as nodes:
+        nodes.write(1, nodes.voters(1), "cluster.id=other")
+        await nodes.start(1)
+        await nodes.stop(1)
+        foreign = nodes.data(1).rename(tmp_path / "foreign")
+        await begin(nodes, 1, 2, 3)
+        await nodes.lose_disk(1)
+        await until(lambda: all(nodes.running[n].peer.leader in (2, 3) for n in (2, 3)))
+        for volume, reason in ((foreign, "belongs to cluster other"), (nodes.data(2), "belongs to node 2")):
+            shutil.copytree(volume, nodes.data(1))
+            await is_refused(nodes, 1, reason)
+            shutil.rmtree(nodes.data(1))
+        await nodes.start(1)
+        await until_whole(nodes, 1, 2, 3)
 
-            await nodes.lose_disk(1)
-            await nodes.stop(2, 3)
-            write_identity(nodes.data(1), 1)
-            write_snapshot(nodes.data(1), [VERSION], 0, epoch=0)
-            await nodes.start(1, 2, 3)
-            await until_whole(nodes, 1, 2, 3)
-
-    asyncio.run(scenario())
+        await nodes.lose_disk(1)
+        await nodes.stop(2, 3)
+        write_identity(nodes.data(1), 1)
+        write_snapshot(nodes.data(1), [VERSION], 0, epoch=0)
+        await nodes.start(1, 2, 3)
+        await until_whole(nodes, 1, 2, 3)

@@ -43,48 +43,45 @@ async def is_closed_after(connection: KafkaConnection, request, version: int) ->
     return await asyncio.wait_for(connection.reader.read(), LIMIT_S) == b""
 
 
-def test_controllers_describe_their_quorum_and_brokers_are_unregistered_once(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with Nodes(tmp_path, (1, 2, 3, 4)) as nodes:
-            for node_id in nodes.controllers:
-                nodes.write(node_id, nodes.voters(1, 2), roles="controller" if node_id < 3 else "broker")
-            await nodes.start(1, 2, 3, 4)
-            await nodes.until_served(1, 2)
-            for node_id in (1, 2):
-                assert "(used by Corral" in (nodes.data(node_id) / "meta.properties").read_text()
-                async with await connect(nodes.controllers[node_id]) as tool:
-                    versions = await tool.ask(ApiVersionsRequest(), 0)
-                    assert {each.api_key for each in versions.api_keys} == {17, 18, 36, 55, 57, 60, 80, 81}
-                    cluster = await tool.ask(CONTROLLERS, 1)
-                    assert cluster.cluster_id == nodes.running[3].broker.member.cluster_id
-                    assert [f"{each.host}:{each.port}" for each in cluster.brokers] == [*nodes.controllers.values()][:2]
-                    state = (await tool.ask(QUORUM, 2)).topics[0].partitions[0]
-                    if node_id == cluster.controller_id:
-                        assert [each.replica_id for each in (*state.current_voters, *state.observers)] == [1, 2, 3, 4]
-                    else:
-                        assert state.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
-                    mistaken = await tool.ask(DescribeClusterRequest(), 1)
-                    assert mistaken.error_code == ErrorCode.MISMATCHED_ENDPOINT_TYPE
-                    assert await is_closed_after(tool, MetadataRequest(), 1)
+async def test_controllers_describe_their_quorum_and_brokers_are_unregistered_once(tmp_path: Path) -> None:
+    async with Nodes(tmp_path, (1, 2, 3, 4)) as nodes:
+        for node_id in nodes.controllers:
+            nodes.write(node_id, nodes.voters(1, 2), roles="controller" if node_id < 3 else "broker")
+        await nodes.start(1, 2, 3, 4)
+        await nodes.until_served(1, 2)
+        for node_id in (1, 2):
+            assert "(used by Corral" in (nodes.data(node_id) / "meta.properties").read_text()
+            async with await connect(nodes.controllers[node_id]) as tool:
+                versions = await tool.ask(ApiVersionsRequest(), 0)
+                assert {each.api_key for each in versions.api_keys} == {17, 18, 36, 55, 57, 60, 80, 81}
+                cluster = await tool.ask(CONTROLLERS, 1)
+                assert cluster.cluster_id == nodes.running[3].broker.member.cluster_id
+                assert [f"{each.host}:{each.port}" for each in cluster.brokers] == [*nodes.controllers.values()][:2]
+                state = (await tool.ask(QUORUM, 2)).topics[0].partitions[0]
+                if node_id == cluster.controller_id:
+                    assert [each.replica_id for each in (*state.current_voters, *state.observers)] == [1, 2, 3, 4]
+                else:
+                    assert state.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+                mistaken = await tool.ask(DescribeClusterRequest(), 1)
+                assert mistaken.error_code == ErrorCode.MISMATCHED_ENDPOINT_TYPE
+                assert await is_closed_after(tool, MetadataRequest(), 1)
 
-            # A level that a controller has stored is in force on the brokers.
-            async with await connect(nodes.controllers[1]) as tool:
-                assert (await tool.ask(DISABLE, 2)).error_code == 0
-                assert (
-                    "are static"
-                    in (await tool.ask(quorum.RemoveRaftVoterRequest(cluster_id=None, voter_id=2), 0)).error_message
-                )
-            await until(lambda: not nodes.running[3].broker.member.peers.levels["share.version"])
+        # A level that a controller has stored is in force on the brokers.
+        async with await connect(nodes.controllers[1]) as tool:
+            assert (await tool.ask(DISABLE, 2)).error_code == 0
+            assert (
+                "are static"
+                in (await tool.ask(quorum.RemoveRaftVoterRequest(cluster_id=None, voter_id=2), 0)).error_message
+            )
+        await until(lambda: not nodes.running[3].broker.member.peers.levels["share.version"])
 
-            await nodes.stop(4)
-            await until(lambda: not nodes.running[3].broker.metadata.is_alive(4))
-            async with await connect(nodes.brokers[3]) as tool:
-                responses = [await tool.ask(quorum.UnregisterBrokerRequest(broker_id=n), 0) for n in (3, 4, 4, 7)]
-            unknown = ErrorCode.BROKER_ID_NOT_REGISTERED
-            assert [each.error_code for each in responses] == [ErrorCode.INVALID_REQUEST, 0, unknown, unknown]
-            await nodes.stop(3)
-
-    asyncio.run(scenario())
+        await nodes.stop(4)
+        await until(lambda: not nodes.running[3].broker.metadata.is_alive(4))
+        async with await connect(nodes.brokers[3]) as tool:
+            responses = [await tool.ask(quorum.UnregisterBrokerRequest(broker_id=n), 0) for n in (3, 4, 4, 7)]
+        unknown = ErrorCode.BROKER_ID_NOT_REGISTERED
+        assert [each.error_code for each in responses] == [ErrorCode.INVALID_REQUEST, 0, unknown, unknown]
+        await nodes.stop(3)
 
 
 def test_tools_are_authenticated_and_authorized(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

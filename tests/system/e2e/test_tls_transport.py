@@ -239,23 +239,20 @@ class Pausing(BufferedEcho):
 
 
 @pytest.mark.parametrize("sends_close_notify", [False, True])
-def test_the_end_of_the_stream_waits_while_reading_is_paused(tmp_path: Path, sends_close_notify: bool) -> None:
-    async def test() -> None:
-        made = connections(tmp_path, Pausing)
-        served, client = await anext(made)
-        client.sendall(LARGE[:20_000])
-        if sends_close_notify:
-            client.setblocking(False)
-            with pytest.raises(ssl.SSLWantReadError):
-                client.unwrap()
-        else:
-            client.shutdown(socket.SHUT_WR)
-        await asyncio.wait_for(served.lost.wait(), 30)
-        assert served.handled == 20_000
-        client.close()
-        await made.aclose()
-
-    asyncio.run(test())
+async def test_the_end_of_the_stream_waits_while_reading_is_paused(tmp_path: Path, sends_close_notify: bool) -> None:
+    made = connections(tmp_path, Pausing)
+    served, client = await anext(made)
+    client.sendall(LARGE[:20_000])
+    if sends_close_notify:
+        client.setblocking(False)
+        with pytest.raises(ssl.SSLWantReadError):
+            client.unwrap()
+    else:
+        client.shutdown(socket.SHUT_WR)
+    await asyncio.wait_for(served.lost.wait(), 30)
+    assert served.handled == 20_000
+    client.close()
+    await made.aclose()
 
 
 class Framed(BufferedEcho):
@@ -324,38 +321,32 @@ def test_a_frame_is_complete_with_its_last_byte_however_it_is_divided(
         uvloop.run(test(one, other))
 
 
-def test_a_closed_connection_does_not_keep_the_memory_of_openssl(tmp_path: Path) -> None:
-    async def test() -> None:
-        made = connections(tmp_path, BufferedEcho)
-        served, client = await anext(made)
-        secured = served.transport.get_extra_info("ssl_object")
-        engine = served.transport.get_extra_info("stream") or secured._sslobj
-        client.close()
-        await served.lost.wait()
-        unshared = object()
-        assert sys.getrefcount(engine) == sys.getrefcount(unshared)
-        await made.aclose()
-
-    asyncio.run(test())
+async def test_a_closed_connection_does_not_keep_the_memory_of_openssl(tmp_path: Path) -> None:
+    made = connections(tmp_path, BufferedEcho)
+    served, client = await anext(made)
+    secured = served.transport.get_extra_info("ssl_object")
+    engine = served.transport.get_extra_info("stream") or secured._sslobj
+    client.close()
+    await served.lost.wait()
+    unshared = object()
+    assert sys.getrefcount(engine) == sys.getrefcount(unshared)
+    await made.aclose()
 
 
-def test_the_end_of_an_answer_does_not_wait_for_an_acknowledgement(tmp_path: Path) -> None:
-    async def main() -> None:
-        context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-        context.load_cert_chain(write_pem(tmp_path / "server.pem", "CN=server"))
-        with (
-            socket.create_server(("127.0.0.1", 0)) as listening,
-            socket.create_connection(listening.getsockname()) as one,
-        ):
-            accepted, _ = listening.accept()
-            accepted.setblocking(False)
-            trusting = client_context(tmp_path)
-            greeting = asyncio.create_task(asyncio.to_thread(trusting.wrap_socket, one, server_hostname="localhost"))
-            with (await shake_hands(accepted, context, 30)).socket as secured:
-                (await greeting).close()
-                assert secured.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
-
-    asyncio.run(main())
+async def test_the_end_of_an_answer_does_not_wait_for_an_acknowledgement(tmp_path: Path) -> None:
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.load_cert_chain(write_pem(tmp_path / "server.pem", "CN=server"))
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listening,
+        socket.create_connection(listening.getsockname()) as one,
+    ):
+        accepted, _ = listening.accept()
+        accepted.setblocking(False)
+        trusting = client_context(tmp_path)
+        greeting = asyncio.create_task(asyncio.to_thread(trusting.wrap_socket, one, server_hostname="localhost"))
+        with (await shake_hands(accepted, context, 30)).socket as secured:
+            (await greeting).close()
+            assert secured.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
 
 
 @pytest.mark.parametrize("has_extension", [True, False])

@@ -65,35 +65,29 @@ def any_device_is_quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("any_device_is_quick")
-def test_the_loop_waits_for_the_write_of_a_client_that_writes_alone(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        flushing = Flushing(tmp_path)
-        await flushing.write()
-        # The first one has shown that the device is quick.
-        assert flushing.begin().is_set()
-        flushing.close()
-
-    asyncio.run(scenario())
+async def test_the_loop_waits_for_the_write_of_a_client_that_writes_alone(tmp_path: Path) -> None:
+    flushing = Flushing(tmp_path)
+    await flushing.write()
+    # The first one has shown that the device is quick.
+    assert flushing.begin().is_set()
+    flushing.close()
 
 
 @pytest.mark.usefixtures("any_device_is_quick", "in_python")
-def test_a_device_that_hangs_holds_up_only_the_write(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def scenario() -> None:
-        flushing = Flushing(tmp_path)
-        await flushing.write()
-        hangs = threading.Event()
-        write = flushing.log.write
-        monkeypatch.setattr(flushing.log, "write", lambda batch: (hangs.wait(60), write(batch)))
-        monkeypatch.setattr(log_flusher, "PATIENCE_S", 0.001)
-        done = flushing.begin()
-        await asyncio.sleep(0)
-        assert not done.is_set()
-        hangs.set()
-        async with asyncio.timeout(60):
-            await done.wait()
-        flushing.close()
-
-    asyncio.run(scenario())
+async def test_a_device_that_hangs_holds_up_only_the_write(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    flushing = Flushing(tmp_path)
+    await flushing.write()
+    hangs = threading.Event()
+    write = flushing.log.write
+    monkeypatch.setattr(flushing.log, "write", lambda batch: (hangs.wait(60), write(batch)))
+    monkeypatch.setattr(log_flusher, "PATIENCE_S", 0.001)
+    done = flushing.begin()
+    await asyncio.sleep(0)
+    assert not done.is_set()
+    hangs.set()
+    async with asyncio.timeout(60):
+        await done.wait()
+    flushing.close()
 
 
 @pytest.mark.usefixtures("any_device_is_quick", "in_python")
@@ -127,17 +121,14 @@ async def test_a_log_is_whole_after_its_old_pages_were_dropped(tmp_path: Path) -
     flushing.close()
 
 
-def test_a_worker_reports_each_job_once_whoever_stops_waiting_first() -> None:
-    async def scenario() -> None:
-        worker = ThreadWorker("test", asyncio.get_running_loop())
-        reported: list[int] = []
-        for number in range(300):
-            worker.submit_and_wait(lambda: None, lambda number=number: reported.append(number), 0.00001)
-        ended = asyncio.Event()
-        worker.submit(lambda: None, ended.set)
-        async with asyncio.timeout(60):
-            await ended.wait()
-        assert sorted(reported) == list(range(300))
-        assert worker.stop(60)
-
-    asyncio.run(scenario())
+async def test_a_worker_reports_each_job_once_whoever_stops_waiting_first() -> None:
+    worker = ThreadWorker("test", asyncio.get_running_loop())
+    reported: list[int] = []
+    for number in range(300):
+        worker.submit_and_wait(lambda: None, lambda number=number: reported.append(number), 0.00001)
+    ended = asyncio.Event()
+    worker.submit(lambda: None, ended.set)
+    async with asyncio.timeout(60):
+        await ended.wait()
+    assert sorted(reported) == list(range(300))
+    assert worker.stop(60)

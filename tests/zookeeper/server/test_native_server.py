@@ -97,7 +97,7 @@ def test_compiled_server_does_the_same(tmp_path: Path, monkeypatch: pytest.Monke
         assert compiled[2] == in_python[2]
 
 
-def test_multis_watches_and_acls_stay_in_the_module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_multis_watches_and_acls_stay_in_the_module(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Python would do the same, only slower, so no comparison shows that."""
     own = [Acl(31, Id("auth", ""))]
     parts = [
@@ -108,65 +108,56 @@ def test_multis_watches_and_acls_stay_in_the_module(tmp_path: Path, monkeypatch:
     ]
     multi = b"".join(MultiHeader(op, False, -1).to_bytes() + record.to_bytes() for op, record in parts)
 
-    async def run() -> None:
-        async with serving(tmp_path, seed=0) as server:
-            owner, stranger = Client(server), Client(server)
-            await owner.connect()
-            await stranger.connect()
-            await owner.ask(OpCode.AUTH, AuthPacket(0, "digest", b"ann:secret"))
-            await stranger.ask(OpCode.ADD_WATCH, PathTypeRequest(b"/a", 1))
-            with monkeypatch.context() as patch:
-                patch.delattr(connection.Connection, "serve_request")
-                patch.delattr(connection.Connection, "deliver")
-                patch.delattr(DataTree, "_apply_one")
-                replies = await owner.ask_all(
-                    [
-                        (1, OpCode.CREATE, create(b"/a", acl=own)),
-                        (2, OpCode.GET_DATA, PathWatchRequest(b"/a", True)),
-                        (3, OpCode.GET_CHILDREN2, PathWatchRequest(b"/a", True)),
-                        (4, OpCode.EXISTS, PathWatchRequest(b"/a/b", True)),
-                        (5, OpCode.MULTI, multi + MultiHeader(-1, True, -1).to_bytes()),
-                    ]
-                )
-            assert [reply.xid for reply in replies] == [1, 2, 3, 4, -1, -1, -1, 5]
-            assert [reply.error for reply in replies] == [0, 0, 0, ErrorCode.NO_NODE, 0, 0, 0, 0]
-            assert stranger.take_replies() == []
-            assert (await stranger.ask(OpCode.GET_DATA, PathWatchRequest(b"/a", False))).error == ErrorCode.NO_AUTH
-
-    asyncio.run(run())
+    async with serving(tmp_path, seed=0) as server:
+        owner, stranger = Client(server), Client(server)
+        await owner.connect()
+        await stranger.connect()
+        await owner.ask(OpCode.AUTH, AuthPacket(0, "digest", b"ann:secret"))
+        await stranger.ask(OpCode.ADD_WATCH, PathTypeRequest(b"/a", 1))
+        with monkeypatch.context() as patch:
+            patch.delattr(connection.Connection, "serve_request")
+            patch.delattr(connection.Connection, "deliver")
+            patch.delattr(DataTree, "_apply_one")
+            replies = await owner.ask_all(
+                [
+                    (1, OpCode.CREATE, create(b"/a", acl=own)),
+                    (2, OpCode.GET_DATA, PathWatchRequest(b"/a", True)),
+                    (3, OpCode.GET_CHILDREN2, PathWatchRequest(b"/a", True)),
+                    (4, OpCode.EXISTS, PathWatchRequest(b"/a/b", True)),
+                    (5, OpCode.MULTI, multi + MultiHeader(-1, True, -1).to_bytes()),
+                ]
+            )
+        assert [reply.xid for reply in replies] == [1, 2, 3, 4, -1, -1, -1, 5]
+        assert [reply.error for reply in replies] == [0, 0, 0, ErrorCode.NO_NODE, 0, 0, 0, 0]
+        assert stranger.take_replies() == []
+        assert (await stranger.ask(OpCode.GET_DATA, PathWatchRequest(b"/a", False))).error == ErrorCode.NO_AUTH
 
 
-def test_long_identities_are_not_kept_in_the_cache_of_acls(tmp_path: Path) -> None:
+async def test_long_identities_are_not_kept_in_the_cache_of_acls(tmp_path: Path) -> None:
     """The cache outlives the connection, and is filled before any permission is checked."""
 
-    async def run() -> None:
-        async with serving(tmp_path, seed=0) as server:
-            client = Client(server)
-            await client.connect()
-            await client.ask(OpCode.AUTH, AuthPacket(0, "digest", b"a" * 2000 + b":secret"))
-            acl = [Acl(31, Id("auth", ""))]
-            assert (await client.ask(OpCode.CREATE, create(b"/a/b", acl=acl))).error == ErrorCode.NO_NODE
-            assert (await client.ask(OpCode.CREATE, create(b"/a", acl=acl))).error == ErrorCode.OK
-            assert server.access.completed.cache_info().currsize == 0
-
-    asyncio.run(run())
+    async with serving(tmp_path, seed=0) as server:
+        client = Client(server)
+        await client.connect()
+        await client.ask(OpCode.AUTH, AuthPacket(0, "digest", b"a" * 2000 + b":secret"))
+        acl = [Acl(31, Id("auth", ""))]
+        assert (await client.ask(OpCode.CREATE, create(b"/a/b", acl=acl))).error == ErrorCode.NO_NODE
+        assert (await client.ask(OpCode.CREATE, create(b"/a", acl=acl))).error == ErrorCode.OK
+        assert server.access.completed.cache_info().currsize == 0
 
 
-def test_a_multi_whose_acls_expand_too_far_fails_as_a_whole(tmp_path: Path) -> None:
+async def test_a_multi_whose_acls_expand_too_far_fails_as_a_whole(tmp_path: Path) -> None:
     """No follower would accept its proposal, and the leader would lose its quorum."""
     acl = [Acl(perms, Id("auth", "")) for perms in range(32)]
     part = MultiHeader(OpCode.CREATE, False, -1).to_bytes() + create(b"/n", flags=2, acl=acl).to_bytes()
 
-    async def run() -> None:
-        async with serving(tmp_path, seed=0) as server:
-            client = Client(server)
-            await client.connect()
-            await client.ask(OpCode.AUTH, AuthPacket(0, "digest", b"a" * 900 + b":secret"))
-            reply = await client.ask(OpCode.MULTI, part * 600 + MultiHeader(-1, True, -1).to_bytes())
-            assert MultiHeader(-1, False, ErrorCode.INVALID_ACL).to_bytes() in reply.body
-            assert (await client.ask(OpCode.CREATE, create(b"/n", flags=2))).body.endswith(b"/n0000000000")
-
-    asyncio.run(run())
+    async with serving(tmp_path, seed=0) as server:
+        client = Client(server)
+        await client.connect()
+        await client.ask(OpCode.AUTH, AuthPacket(0, "digest", b"a" * 900 + b":secret"))
+        reply = await client.ask(OpCode.MULTI, part * 600 + MultiHeader(-1, True, -1).to_bytes())
+        assert MultiHeader(-1, False, ErrorCode.INVALID_ACL).to_bytes() in reply.body
+        assert (await client.ask(OpCode.CREATE, create(b"/n", flags=2))).body.endswith(b"/n0000000000")
 
 
 def damaged(entry: bytes, chance: random.Random) -> bytes:
@@ -209,15 +200,12 @@ def test_replaying_a_log_does_the_same(tmp_path: Path, monkeypatch: pytest.Monke
         assert one == other, index
 
 
-def test_the_root_has_one_checksum_under_both_names(tmp_path: Path) -> None:
-    async def run() -> None:
-        async with serving(tmp_path, seed=0) as server:
-            client = Client(server)
-            await client.connect()
-            await client.ask(OpCode.DELETE, PathVersionRequest(b"//a", -1))
-            await client.ask(OpCode.CREATE, create(b"/a"))
-            digest = server.tree.digest
-            server.tree.recompute_digest()
-            assert server.tree.digest == digest
-
-    asyncio.run(run())
+async def test_the_root_has_one_checksum_under_both_names(tmp_path: Path) -> None:
+    async with serving(tmp_path, seed=0) as server:
+        client = Client(server)
+        await client.connect()
+        await client.ask(OpCode.DELETE, PathVersionRequest(b"//a", -1))
+        await client.ask(OpCode.CREATE, create(b"/a"))
+        digest = server.tree.digest
+        server.tree.recompute_digest()
+        assert server.tree.digest == digest

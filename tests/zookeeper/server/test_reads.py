@@ -230,14 +230,11 @@ def test_descendants_are_counted(tmp_path: Path) -> None:
     play(tmp_path, scenario)
 
 
-def test_an_empty_server_has_three(tmp_path: Path) -> None:
-    async def run() -> None:
-        async with serving(tmp_path) as server:
-            client = Client(server)
-            await client.connect()
-            assert (await client.ask(OpCode.GET_ALL_CHILDREN_NUMBER, PathRequest(b"/"))).body == b"\0\0\0\3"
-
-    asyncio.run(run())
+async def test_an_empty_server_has_three(tmp_path: Path) -> None:
+    async with serving(tmp_path) as server:
+        client = Client(server)
+        await client.connect()
+        assert (await client.ask(OpCode.GET_ALL_CHILDREN_NUMBER, PathRequest(b"/"))).body == b"\0\0\0\3"
 
 
 def test_who_am_i(tmp_path: Path) -> None:

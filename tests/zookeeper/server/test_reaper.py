@@ -87,24 +87,21 @@ def test_no_more_are_submitted_than_may_go_at_once(grower: Grower) -> None:
     assert submitted == [b"/t0", b"/t1", b"/t2"]
 
 
-def test_on_a_server(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        clock = ManualClock()
-        tree = TreeConfig(extended_types_enabled=True, container_check_interval_ms=10)
-        async with serving(tmp_path, clock, tree=tree) as server:
-            client = Client(server)
-            await client.connect()
-            await client.ask(OpCode.CREATE_CONTAINER, create(b"/c", flags=4))
-            await client.ask(OpCode.CREATE, create(b"/c/x"))
-            ttl = CreateTtlRequest(b"/t", b"", create(b"/").acl, 5, 50)
-            assert (await client.ask(OpCode.CREATE_TTL, ttl)).error == 0
-            await asyncio.sleep(0.05)
-            assert {b"/c", b"/t"} <= server.tree.nodes.keys()
-            clock.now_ms += 100
-            await client.ask(OpCode.DELETE, PathVersionRequest(b"/c/x", -1))
-            async with asyncio.timeout(60):
-                while server.tree.special_owners:
-                    await asyncio.sleep(0.005)
-            assert not {b"/c", b"/t"} & server.tree.nodes.keys()
-
-    asyncio.run(scenario())
+async def test_on_a_server(tmp_path: Path) -> None:
+    clock = ManualClock()
+    tree = TreeConfig(extended_types_enabled=True, container_check_interval_ms=10)
+    async with serving(tmp_path, clock, tree=tree) as server:
+        client = Client(server)
+        await client.connect()
+        await client.ask(OpCode.CREATE_CONTAINER, create(b"/c", flags=4))
+        await client.ask(OpCode.CREATE, create(b"/c/x"))
+        ttl = CreateTtlRequest(b"/t", b"", create(b"/").acl, 5, 50)
+        assert (await client.ask(OpCode.CREATE_TTL, ttl)).error == 0
+        await asyncio.sleep(0.05)
+        assert {b"/c", b"/t"} <= server.tree.nodes.keys()
+        clock.now_ms += 100
+        await client.ask(OpCode.DELETE, PathVersionRequest(b"/c/x", -1))
+        async with asyncio.timeout(60):
+            while server.tree.special_owners:
+                await asyncio.sleep(0.005)
+        assert not {b"/c", b"/t"} & server.tree.nodes.keys()

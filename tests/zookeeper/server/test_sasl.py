@@ -38,30 +38,27 @@ async def log_in(client: Client, user: str, password: str) -> Reply:
             return reply
 
 
-def test_acls_with_users(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with serving(tmp_path, auth=AuthConfig(sasl=USERS, any_sasl_user="any")) as server:
-            client = Client(server)
-            await client.connect()
-            for_alice = [Acl(31, Id("sasl", "alice"))]
-            assert (await client.ask(OpCode.CREATE, create(b"/closed", acl=for_alice))).error == 0
-            assert (await client.ask(OpCode.GET_DATA, READ)).error == ErrorCode.NO_AUTH
-            reply = await log_in(client, "alice", "s3cret")
-            assert (reply.error, reply.zxid) == (0, 0)
-            assert (await client.ask(OpCode.GET_DATA, READ)).error == 0
-            assert client.connection.identities == [("ip", "127.0.0.1"), ("sasl", "alice")]
-            for_all = [Acl(31, Id("sasl", "any"))]
-            assert (await client.ask(OpCode.CREATE, create(b"/users", acl=for_all))).error == 0
-            assert (await client.ask(OpCode.GET_DATA, PathWatchRequest(b"/users", False))).error == 0
-            wrong = [Acl(31, Id("sasl", "a/b/c@d"))]
-            assert (await client.ask(OpCode.CREATE, create(b"/x", acl=wrong))).error == ErrorCode.INVALID_ACL
+async def test_acls_with_users(tmp_path: Path) -> None:
+    async with serving(tmp_path, auth=AuthConfig(sasl=USERS, any_sasl_user="any")) as server:
+        client = Client(server)
+        await client.connect()
+        for_alice = [Acl(31, Id("sasl", "alice"))]
+        assert (await client.ask(OpCode.CREATE, create(b"/closed", acl=for_alice))).error == 0
+        assert (await client.ask(OpCode.GET_DATA, READ)).error == ErrorCode.NO_AUTH
+        reply = await log_in(client, "alice", "s3cret")
+        assert (reply.error, reply.zxid) == (0, 0)
+        assert (await client.ask(OpCode.GET_DATA, READ)).error == 0
+        assert client.connection.identities == [("ip", "127.0.0.1"), ("sasl", "alice")]
+        for_all = [Acl(31, Id("sasl", "any"))]
+        assert (await client.ask(OpCode.CREATE, create(b"/users", acl=for_all))).error == 0
+        assert (await client.ask(OpCode.GET_DATA, PathWatchRequest(b"/users", False))).error == 0
+        wrong = [Acl(31, Id("sasl", "a/b/c@d"))]
+        assert (await client.ask(OpCode.CREATE, create(b"/x", acl=wrong))).error == ErrorCode.INVALID_ACL
 
-            root = Client(server)
-            await root.connect()
-            assert (await log_in(root, "root", "r00t")).error == 0
-            assert (await root.ask(OpCode.GET_DATA, READ)).error == 0
-
-    asyncio.run(scenario())
+        root = Client(server)
+        await root.connect()
+        assert (await log_in(root, "root", "r00t")).error == 0
+        assert (await root.ask(OpCode.GET_DATA, READ)).error == 0
 
 
 @pytest.mark.parametrize(
@@ -91,44 +88,35 @@ def test_a_wrong_password(
     assert "s3cret" not in caplog.text
 
 
-def test_a_login_beyond_the_limit_of_identities_is_refused(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with serving(tmp_path, auth=AuthConfig(sasl=USERS)) as server:
-            client = Client(server)
-            await client.connect()
-            client.connection.identities += [("digest", f"{number}:x") for number in range(999)]
-            assert (await log_in(client, "alice", "s3cret")).error == ErrorCode.AUTH_FAILED
-
-    asyncio.run(scenario())
+async def test_a_login_beyond_the_limit_of_identities_is_refused(tmp_path: Path) -> None:
+    async with serving(tmp_path, auth=AuthConfig(sasl=USERS)) as server:
+        client = Client(server)
+        await client.connect()
+        client.connection.identities += [("digest", f"{number}:x") for number in range(999)]
+        assert (await log_in(client, "alice", "s3cret")).error == ErrorCode.AUTH_FAILED
 
 
-def test_clients_without_a_login_are_kept_out(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        auth = AuthConfig(sasl=USERS, session_require_client_sasl_auth=True)
-        async with serving(tmp_path, auth=auth) as server:
-            client = Client(server)
-            await client.connect()
-            reply = await client.ask(OpCode.GET_DATA, PathWatchRequest(b"/", False))
-            assert reply.error == ErrorCode.SESSION_CLOSED_REQUIRE_SASL_AUTH
-            assert client.closed
-            client = Client(server)
-            await client.connect()
-            assert (await log_in(client, "alice", "s3cret")).error == 0
-            assert (await client.ask(OpCode.GET_DATA, PathWatchRequest(b"/", False))).error == 0
-
-    asyncio.run(scenario())
+async def test_clients_without_a_login_are_kept_out(tmp_path: Path) -> None:
+    auth = AuthConfig(sasl=USERS, session_require_client_sasl_auth=True)
+    async with serving(tmp_path, auth=auth) as server:
+        client = Client(server)
+        await client.connect()
+        reply = await client.ask(OpCode.GET_DATA, PathWatchRequest(b"/", False))
+        assert reply.error == ErrorCode.SESSION_CLOSED_REQUIRE_SASL_AUTH
+        assert client.closed
+        client = Client(server)
+        await client.connect()
+        assert (await log_in(client, "alice", "s3cret")).error == 0
+        assert (await client.ask(OpCode.GET_DATA, PathWatchRequest(b"/", False))).error == 0
 
 
-def test_without_users_the_client_goes_on(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with serving(tmp_path) as server:
-            client = Client(server)
-            await client.connect()
-            reply = await log_in(client, "alice", "s3cret")
-            assert (reply.error, reply.body) == (0, b"\xff\xff\xff\xff")
-            assert not client.closed
-
-    asyncio.run(scenario())
+async def test_without_users_the_client_goes_on(tmp_path: Path) -> None:
+    async with serving(tmp_path) as server:
+        client = Client(server)
+        await client.connect()
+        reply = await log_in(client, "alice", "s3cret")
+        assert (reply.error, reply.body) == (0, b"\xff\xff\xff\xff")
+        assert not client.closed
 
 
 JAAS = """

@@ -135,170 +135,151 @@ async def until_gone(server: WatchedServer, clock: ManualClock, session_id: int)
             await asyncio.sleep(0.001)
 
 
-def test_an_expired_session_takes_its_ephemerals_and_its_connection(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        clock = ManualClock()
-        async with serving(tmp_path, clock, tick_time_ms=TICK_MS) as server:
-            idle, busy = Client(server), Client(server)
-            await idle.connect(TICK_MS * 3)
-            await busy.connect(TICK_MS * 20)
-            await idle.ask(OpCode.CREATE, create(b"/mine", flags=1))
-            await busy.ask(OpCode.EXISTS, PathWatchRequest(b"/mine", True))
-            session_id = idle.connection.session_id
-            began_ms = clock.now_ms
-            await until_gone(server, clock, session_id)
-            # Never before its time, and at most a tick later (and what the loop took to look).
-            assert TICK_MS * 3 <= clock.now_ms - began_ms <= TICK_MS * 6
-            assert idle.closed
-            assert b"/mine" not in server.tree.nodes
-            assert [reply.xid for reply in busy.take_replies()] == [-1]
-            assert session_id not in server.tracker.sessions
-            again = Client(server)
-            response = await again.connect(1000, session_id, session_password(session_id))
-            assert response is not None
-            assert (response.timeout_ms, response.session_id, response.password) == (0, 0, NO_PASSWORD)
-            assert again.closed
-
-    asyncio.run(scenario())
+async def test_an_expired_session_takes_its_ephemerals_and_its_connection(tmp_path: Path) -> None:
+    clock = ManualClock()
+    async with serving(tmp_path, clock, tick_time_ms=TICK_MS) as server:
+        idle, busy = Client(server), Client(server)
+        await idle.connect(TICK_MS * 3)
+        await busy.connect(TICK_MS * 20)
+        await idle.ask(OpCode.CREATE, create(b"/mine", flags=1))
+        await busy.ask(OpCode.EXISTS, PathWatchRequest(b"/mine", True))
+        session_id = idle.connection.session_id
+        began_ms = clock.now_ms
+        await until_gone(server, clock, session_id)
+        # Never before its time, and at most a tick later (and what the loop took to look).
+        assert TICK_MS * 3 <= clock.now_ms - began_ms <= TICK_MS * 6
+        assert idle.closed
+        assert b"/mine" not in server.tree.nodes
+        assert [reply.xid for reply in busy.take_replies()] == [-1]
+        assert session_id not in server.tracker.sessions
+        again = Client(server)
+        response = await again.connect(1000, session_id, session_password(session_id))
+        assert response is not None
+        assert (response.timeout_ms, response.session_id, response.password) == (0, 0, NO_PASSWORD)
+        assert again.closed
 
 
-def test_pings_keep_a_session_alive(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        clock = ManualClock()
-        async with serving(tmp_path, clock, tick_time_ms=TICK_MS) as server:
-            client = Client(server)
-            await client.connect(TICK_MS * 3)
-            for _ in range(10):
-                clock.now_ms += TICK_MS
-                await asyncio.sleep(0.001)
-                assert (await client.ask(OpCode.PING, xid=-2)).error == 0
-            assert not client.closed
-
-    asyncio.run(scenario())
+async def test_pings_keep_a_session_alive(tmp_path: Path) -> None:
+    clock = ManualClock()
+    async with serving(tmp_path, clock, tick_time_ms=TICK_MS) as server:
+        client = Client(server)
+        await client.connect(TICK_MS * 3)
+        for _ in range(10):
+            clock.now_ms += TICK_MS
+            await asyncio.sleep(0.001)
+            assert (await client.ask(OpCode.PING, xid=-2)).error == 0
+        assert not client.closed
 
 
-def test_a_session_outlives_its_connection_and_the_server(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with serving(tmp_path) as server:
-            client = Client(server)
-            await client.connect()
-            await client.ask(OpCode.CREATE, create(b"/mine", flags=1))
-            session_id = client.connection.session_id
-            client.hang_up()
-            await asyncio.sleep(0)
-            assert server.tracker.sessions[session_id].connection is None
-            back = Client(server)
-            response = await back.connect(30_000, session_id, session_password(session_id))
-            assert response is not None
-            assert response.session_id == session_id
-        async with serving(tmp_path) as server:
-            assert b"/mine" in server.tree.nodes
-            back = Client(server)
-            response = await back.connect(30_000, session_id, session_password(session_id))
-            assert response is not None
-            assert (response.session_id, response.timeout_ms) == (session_id, 30_000)
-            assert (await back.ask(OpCode.CLOSE_SESSION)).error == 0
-            assert back.closed
-            assert b"/mine" not in server.tree.nodes
-            assert not server.tracker.sessions
-
-    asyncio.run(scenario())
+async def test_a_session_outlives_its_connection_and_the_server(tmp_path: Path) -> None:
+    async with serving(tmp_path) as server:
+        client = Client(server)
+        await client.connect()
+        await client.ask(OpCode.CREATE, create(b"/mine", flags=1))
+        session_id = client.connection.session_id
+        client.hang_up()
+        await asyncio.sleep(0)
+        assert server.tracker.sessions[session_id].connection is None
+        back = Client(server)
+        response = await back.connect(30_000, session_id, session_password(session_id))
+        assert response is not None
+        assert response.session_id == session_id
+    async with serving(tmp_path) as server:
+        assert b"/mine" in server.tree.nodes
+        back = Client(server)
+        response = await back.connect(30_000, session_id, session_password(session_id))
+        assert response is not None
+        assert (response.session_id, response.timeout_ms) == (session_id, 30_000)
+        assert (await back.ask(OpCode.CLOSE_SESSION)).error == 0
+        assert back.closed
+        assert b"/mine" not in server.tree.nodes
+        assert not server.tracker.sessions
 
 
-def test_zookeeper_1208_who_closes_a_session_creates_nothing_in_it_any_more(tmp_path: Path) -> None:
+async def test_zookeeper_1208_who_closes_a_session_creates_nothing_in_it_any_more(tmp_path: Path) -> None:
     """All of it arrives together: the end is not in the tree when the rest is prepared."""
 
-    async def scenario() -> None:
-        async with serving(tmp_path) as server:
-            client = Client(server)
-            frames = [
-                frame(ConnectRequest(0, 0, 30_000, 0, bytes(16)).to_bytes() + b"\0"),
-                request(1, OpCode.CREATE, create(b"/before", flags=1)),
-                request(2, OpCode.CLOSE_SESSION),
-                request(3, OpCode.CREATE, create(b"/after", flags=1)),
-                request(4, OpCode.CREATE, create(b"/for-ever")),
-            ]
-            await client.feed([b"".join(frames)])
-            answered = [parse_reply(each) for each in split_frames(bytes(client.transport.written))[1:]]
-            assert [(each.xid, each.error) for each in answered[:2]] == [(1, 0), (2, 0)]
-            assert {each.error for each in answered[2:]} <= {ErrorCode.SESSION_EXPIRED}
-            assert client.closed
-            assert not {b"/before", b"/after", b"/for-ever"} & server.tree.nodes.keys()
-            assert server.tree.ephemerals == {}
-
-    asyncio.run(scenario())
+    async with serving(tmp_path) as server:
+        client = Client(server)
+        frames = [
+            frame(ConnectRequest(0, 0, 30_000, 0, bytes(16)).to_bytes() + b"\0"),
+            request(1, OpCode.CREATE, create(b"/before", flags=1)),
+            request(2, OpCode.CLOSE_SESSION),
+            request(3, OpCode.CREATE, create(b"/after", flags=1)),
+            request(4, OpCode.CREATE, create(b"/for-ever")),
+        ]
+        await client.feed([b"".join(frames)])
+        answered = [parse_reply(each) for each in split_frames(bytes(client.transport.written))[1:]]
+        assert [(each.xid, each.error) for each in answered[:2]] == [(1, 0), (2, 0)]
+        assert {each.error for each in answered[2:]} <= {ErrorCode.SESSION_EXPIRED}
+        assert client.closed
+        assert not {b"/before", b"/after", b"/for-ever"} & server.tree.nodes.keys()
+        assert server.tree.ephemerals == {}
 
 
-def test_zookeeper_1208_who_expires_creates_nothing_while_that_is_on_its_way(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with serving(tmp_path) as server:
-            client = Client(server)
-            await client.connect()
-            assert server.expire(client.connection.session_id)
-            replies = await client.ask_all([(1, OpCode.CREATE, create(b"/late", flags=1))])
-            assert {each.error for each in replies} <= {ErrorCode.SESSION_EXPIRED}
-            assert client.closed
-            assert b"/late" not in server.tree.nodes
-            assert not server.tree.ephemerals
-            assert not server.tree.sessions
-
-    asyncio.run(scenario())
+async def test_zookeeper_1208_who_expires_creates_nothing_while_that_is_on_its_way(tmp_path: Path) -> None:
+    async with serving(tmp_path) as server:
+        client = Client(server)
+        await client.connect()
+        assert server.expire(client.connection.session_id)
+        replies = await client.ask_all([(1, OpCode.CREATE, create(b"/late", flags=1))])
+        assert {each.error for each in replies} <= {ErrorCode.SESSION_EXPIRED}
+        assert client.closed
+        assert b"/late" not in server.tree.nodes
+        assert not server.tree.ephemerals
+        assert not server.tree.sessions
 
 
-def test_zookeeper_1496_a_session_that_is_created_after_its_time_is_over_ends_all_the_same(tmp_path: Path) -> None:
+async def test_zookeeper_1496_a_session_that_is_created_after_its_time_is_over_ends_all_the_same(
+    tmp_path: Path,
+) -> None:
     """Its creation waits for the disk for longer than it may live, and its end comes behind that."""
 
-    async def scenario() -> None:
-        clock = ManualClock()
-        async with serving(tmp_path, clock, tick_time_ms=TICK_MS) as server:
-            client, again = Client(server), Client(server)
-            pipeline = server.pipeline
-            assert isinstance(pipeline, WritePipeline)
-            commit = server.database.commit
-            held: list[Callable[[], None]] = []
-            server.database.commit = lambda done: commit(lambda: held.append(done))
-            client.connection.data_received(frame(ConnectRequest(0, 0, TICK_MS * 3, 0, bytes(16)).to_bytes() + b"\0"))
-            async with asyncio.timeout(60):
-                while not held:
-                    await asyncio.sleep(0)
-                (session_id,) = server.tracker.sessions
-                # As long as it is there it is waited for.
-                client.hang_up()
+    clock = ManualClock()
+    async with serving(tmp_path, clock, tick_time_ms=TICK_MS) as server:
+        client, again = Client(server), Client(server)
+        pipeline = server.pipeline
+        assert isinstance(pipeline, WritePipeline)
+        commit = server.database.commit
+        held: list[Callable[[], None]] = []
+        server.database.commit = lambda done: commit(lambda: held.append(done))
+        client.connection.data_received(frame(ConnectRequest(0, 0, TICK_MS * 3, 0, bytes(16)).to_bytes() + b"\0"))
+        async with asyncio.timeout(60):
+            while not held:
                 await asyncio.sleep(0)
-                clock.now_ms += TICK_MS * 5
-                while session_id not in pipeline.closing:
-                    await asyncio.sleep(0.001)
-            # It is not given another life by word of its client, nor by its return.
+            (session_id,) = server.tracker.sessions
+            # As long as it is there it is waited for.
+            client.hang_up()
+            await asyncio.sleep(0)
             clock.now_ms += TICK_MS * 5
-            server.tracker.touch(server.tracker.sessions[session_id], clock.now_ms)
-            back = asyncio.ensure_future(again.connect(TICK_MS * 3, session_id, session_password(session_id)))
-            clock.now_ms += TICK_MS * 5
-            await asyncio.sleep(TICK_MS / 1000 * 3)
-            server.database.commit = commit
-            for done in held:
-                done()
-            response = await back
-            assert response is not None
-            assert response.session_id == 0
-            await again.settle()
-            assert server.tree.sessions == {}
-            assert server.tracker.sessions == {}
-            assert server.stats.counters["stale_sessions_expired"] == 1
+            while session_id not in pipeline.closing:
+                await asyncio.sleep(0.001)
+        # It is not given another life by word of its client, nor by its return.
+        clock.now_ms += TICK_MS * 5
+        server.tracker.touch(server.tracker.sessions[session_id], clock.now_ms)
+        back = asyncio.ensure_future(again.connect(TICK_MS * 3, session_id, session_password(session_id)))
+        clock.now_ms += TICK_MS * 5
+        await asyncio.sleep(TICK_MS / 1000 * 3)
+        server.database.commit = commit
+        for done in held:
+            done()
+        response = await back
+        assert response is not None
+        assert response.session_id == 0
+        await again.settle()
+        assert server.tree.sessions == {}
+        assert server.tracker.sessions == {}
+        assert server.stats.counters["stale_sessions_expired"] == 1
 
-    asyncio.run(scenario())
 
-
-def test_expiring_by_hand(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        async with serving(tmp_path) as server:
-            client = Client(server)
-            await client.connect()
-            session_id = client.connection.session_id
-            assert server.expire(session_id)
-            assert not server.expire(session_id)
-            await client.settle()
-            assert client.closed
-            assert not server.expire(session_id)
-            assert not server.expire(12345)
-
-    asyncio.run(scenario())
+async def test_expiring_by_hand(tmp_path: Path) -> None:
+    async with serving(tmp_path) as server:
+        client = Client(server)
+        await client.connect()
+        session_id = client.connection.session_id
+        assert server.expire(session_id)
+        assert not server.expire(session_id)
+        await client.settle()
+        assert client.closed
+        assert not server.expire(session_id)
+        assert not server.expire(12345)

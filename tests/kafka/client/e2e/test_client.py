@@ -148,24 +148,21 @@ def test_each_form_reaches_a_broker_with_both_clients(tmp_path):
         asyncio.run(test(tokens))
 
 
-def test_librdkafka_does_not_fall_back_to_a_disabled_tls_version(tmp_path):
-    async def test():
-        async with running_broker(
-            tmp_path / "broker",
-            listeners="PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0",
-            ssl_keystore_location=write_pem(tmp_path / "broker.pem", "CN=broker"),
-            ssl_enabled_protocols="TLSv1.2",
-        ) as services:
-            port = next(endpoint.port for endpoint in services.broker.endpoints if endpoint.listener == "SSL")
-            text = f"bootstrap.servers=127.0.0.1:{port}\nsecurity.protocol=SSL\nssl.enabled.protocols=TLSv1.3\n"
-            errors = []
-            properties = read(tmp_path, f"{text}ssl.ca.location={write_trust(tmp_path / 'trust.pem')}")
-            producer = make_producer(properties, {"error_cb": errors.append})
-            async with asyncio.timeout(60):
-                while not any("handshake" in error.str() or "SSL" in error.str() for error in errors):
-                    await asyncio.to_thread(producer.poll, 0.05)
-
-    asyncio.run(test())
+async def test_librdkafka_does_not_fall_back_to_a_disabled_tls_version(tmp_path):
+    async with running_broker(
+        tmp_path / "broker",
+        listeners="PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0",
+        ssl_keystore_location=write_pem(tmp_path / "broker.pem", "CN=broker"),
+        ssl_enabled_protocols="TLSv1.2",
+    ) as services:
+        port = next(endpoint.port for endpoint in services.broker.endpoints if endpoint.listener == "SSL")
+        text = f"bootstrap.servers=127.0.0.1:{port}\nsecurity.protocol=SSL\nssl.enabled.protocols=TLSv1.3\n"
+        errors = []
+        properties = read(tmp_path, f"{text}ssl.ca.location={write_trust(tmp_path / 'trust.pem')}")
+        producer = make_producer(properties, {"error_cb": errors.append})
+        async with asyncio.timeout(60):
+            while not any("handshake" in error.str() or "SSL" in error.str() for error in errors):
+                await asyncio.to_thread(producer.poll, 0.05)
 
 
 @pytest.mark.parametrize(

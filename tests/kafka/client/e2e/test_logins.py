@@ -120,32 +120,29 @@ def test_a_token_comes_from_the_metadata_service(requests):
     assert (request.form, request.headers["Metadata"]) == (None, "true")
 
 
-def test_a_delegation_token_logs_in(tmp_path):
-    async def test():
-        async with running_broker(
-            tmp_path,
-            **LISTENERS,
-            sasl_enabled_mechanisms="PLAIN,SCRAM-SHA-256",
-            listener_name_sasl_plain_sasl_jaas_config=f'{SECURITY}.plain.PlainLoginModule required user_a="b";',
-            delegation_token_secret_key="secret",
-            **{"listener_name_sasl_scram-sha-256_sasl_jaas_config": f"{SECURITY}.scram.ScramLoginModule required;"},
-        ) as services:
-            async with KafkaClient(read_client_properties(None, PLAIN | address(services))) as client:
-                request = CreateDelegationTokenRequest(max_lifetime_ms=-1)
-                token = await client.request_controller(request, CreateDelegationTokenResponse)
-            login = f'username="{token.token_id}" password="{base64.b64encode(token.hmac).decode()}" tokenauth=true'
-            settings = {
-                "security.protocol": "SASL_PLAINTEXT",
-                "sasl.mechanism": "SCRAM-SHA-256",
-                "sasl.jaas.config": f"{SECURITY}.scram.ScramLoginModule required {login};",
-            }
-            properties = read_client_properties(None, settings | address(services))
-            async with KafkaClient(properties) as client:
-                assert (await client.metadata()).brokers
-            with pytest.raises(ConfigError, match="cannot use a delegation token"):
-                make_producer(properties)
-
-    asyncio.run(test())
+async def test_a_delegation_token_logs_in(tmp_path):
+    async with running_broker(
+        tmp_path,
+        **LISTENERS,
+        sasl_enabled_mechanisms="PLAIN,SCRAM-SHA-256",
+        listener_name_sasl_plain_sasl_jaas_config=f'{SECURITY}.plain.PlainLoginModule required user_a="b";',
+        delegation_token_secret_key="secret",
+        **{"listener_name_sasl_scram-sha-256_sasl_jaas_config": f"{SECURITY}.scram.ScramLoginModule required;"},
+    ) as services:
+        async with KafkaClient(read_client_properties(None, PLAIN | address(services))) as client:
+            request = CreateDelegationTokenRequest(max_lifetime_ms=-1)
+            token = await client.request_controller(request, CreateDelegationTokenResponse)
+        login = f'username="{token.token_id}" password="{base64.b64encode(token.hmac).decode()}" tokenauth=true'
+        settings = {
+            "security.protocol": "SASL_PLAINTEXT",
+            "sasl.mechanism": "SCRAM-SHA-256",
+            "sasl.jaas.config": f"{SECURITY}.scram.ScramLoginModule required {login};",
+        }
+        properties = read_client_properties(None, settings | address(services))
+        async with KafkaClient(properties) as client:
+            assert (await client.metadata()).brokers
+        with pytest.raises(ConfigError, match="cannot use a delegation token"):
+            make_producer(properties)
 
 
 def test_the_command_line_wins_over_another_name_in_the_file(tmp_path):

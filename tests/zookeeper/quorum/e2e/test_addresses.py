@@ -52,19 +52,16 @@ async def loses_its_leader_and_goes_on(them: Members) -> None:
     assert others == [first, first]
 
 
-def test_members_at_ipv6_addresses(tmp_path: Path) -> None:
+async def test_members_at_ipv6_addresses(tmp_path: Path) -> None:
     try:
         with socket.socket(socket.AF_INET6) as probe:
             probe.bind(("::1", 0))
     except OSError:
         pytest.skip("this machine has no IPv6 loopback")
 
-    async def main() -> None:
-        async with members(tmp_path) as them:
-            place(them, dict.fromkeys((1, 2, 3), "[::1]"))
-            await loses_its_leader_and_goes_on(them)
-
-    asyncio.run(main())
+    async with members(tmp_path) as them:
+        place(them, dict.fromkeys((1, 2, 3), "[::1]"))
+        await loses_its_leader_and_goes_on(them)
 
 
 class DeafAtFirstAddress(Members):
@@ -100,21 +97,18 @@ class DeafAtFirstOfName(DeafAtFirstAddress):
         return tuple(each._replace(host=f"127.0.0.{sid}") for each in self.ensemble.members[sid].addresses)
 
 
-def test_members_with_two_addresses_of_which_one_is_down(tmp_path: Path) -> None:
-    async def main() -> None:
-        async with members(tmp_path) as them:
-            deaf = DeafAtFirstAddress(tmp_path, 3)
-            deaf.peers = them.peers
-            place(deaf, {sid: f"127.0.0.{sid}|127.0.1.{sid}" for sid in (1, 2, 3)})
-            await loses_its_leader_and_goes_on(deaf)
-            async with client(deaf.hosts()) as zk:
-                shown = parse_ensemble((await zk.get_config()).data.decode())
-                assert shown.members == deaf.ensemble.members
-
-    asyncio.run(main())
+async def test_members_with_two_addresses_of_which_one_is_down(tmp_path: Path) -> None:
+    async with members(tmp_path) as them:
+        deaf = DeafAtFirstAddress(tmp_path, 3)
+        deaf.peers = them.peers
+        place(deaf, {sid: f"127.0.0.{sid}|127.0.1.{sid}" for sid in (1, 2, 3)})
+        await loses_its_leader_and_goes_on(deaf)
+        async with client(deaf.hosts()) as zk:
+            shown = parse_ensemble((await zk.get_config()).data.decode())
+            assert shown.members == deaf.ensemble.members
 
 
-def test_a_member_waits_for_its_own_name(tmp_path, monkeypatch, caplog):
+async def test_a_member_waits_for_its_own_name(tmp_path, monkeypatch, caplog):
     """As in a pod that has just started; its admin words are answered meanwhile, and others elect a leader."""
     names = {"alpha": "127.0.0.1", "beta": "127.0.0.2"}
     ask = socket.getaddrinfo
@@ -127,26 +121,23 @@ def test_a_member_waits_for_its_own_name(tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(socket, "getaddrinfo", resolve)
     monkeypatch.setattr("corral.zookeeper.quorum.election.elector.BIND_PAUSE_S", 0.01)
 
-    async def main():
-        async with members(tmp_path) as them:
-            place(them, {1: "alpha", 2: "beta", 3: "gamma"})
-            starting = asyncio.create_task(them.start(3))
-            while "the name of this server, gamma, is not found" not in caplog.text:
-                await asyncio.sleep(0.01)
-            await them.start(1, 2)
-            async with client(them.hosts(1, 2)) as zk:
-                await zk.create("/without-it")
-            assert "not currently serving" in await asyncio.to_thread(word, them.ports[3], "srvr")
-            assert not starting.done()
-            names["gamma"] = "127.0.0.3"
-            await starting
-            while them.peers[3].server is None:
-                await asyncio.sleep(0.01)
-
-    asyncio.run(main())
+    async with members(tmp_path) as them:
+        place(them, {1: "alpha", 2: "beta", 3: "gamma"})
+        starting = asyncio.create_task(them.start(3))
+        while "the name of this server, gamma, is not found" not in caplog.text:
+            await asyncio.sleep(0.01)
+        await them.start(1, 2)
+        async with client(them.hosts(1, 2)) as zk:
+            await zk.create("/without-it")
+        assert "not currently serving" in await asyncio.to_thread(word, them.ports[3], "srvr")
+        assert not starting.done()
+        names["gamma"] = "127.0.0.3"
+        await starting
+        while them.peers[3].server is None:
+            await asyncio.sleep(0.01)
 
 
-def test_members_whose_names_have_an_address_that_is_silent(tmp_path, monkeypatch):
+async def test_members_whose_names_have_an_address_that_is_silent(tmp_path, monkeypatch):
     """As names in IPv4 and IPv6 where one of the networks drops packets: the other address gets its share of time."""
     names = {name: (f"127.0.1.{sid}", f"127.0.0.{sid}") for sid, name in enumerate(("alpha", "beta", "gamma"), 1)}
     ask = socket.getaddrinfo
@@ -156,19 +147,16 @@ def test_members_whose_names_have_an_address_that_is_silent(tmp_path, monkeypatc
 
     monkeypatch.setattr(socket, "getaddrinfo", resolve)
 
-    async def main():
-        async with members(tmp_path) as them:
-            deaf = DeafAtFirstOfName(tmp_path, 3, cnxTimeout="600")
-            deaf.peers = them.peers
-            place(deaf, {1: "alpha", 2: "beta", 3: "gamma"})
-            with contextlib.ExitStack() as stack:
-                for member in deaf.ensemble.members.values():
-                    (address,) = member.addresses
-                    for port in (address.quorum_port, address.election_port):
-                        stack.enter_context(silent_port(names[address.host][0], port))
-                await loses_its_leader_and_goes_on(deaf)
-
-    asyncio.run(main())
+    async with members(tmp_path) as them:
+        deaf = DeafAtFirstOfName(tmp_path, 3, cnxTimeout="600")
+        deaf.peers = them.peers
+        place(deaf, {1: "alpha", 2: "beta", 3: "gamma"})
+        with contextlib.ExitStack() as stack:
+            for member in deaf.ensemble.members.values():
+                (address,) = member.addresses
+                for port in (address.quorum_port, address.election_port):
+                    stack.enter_context(silent_port(names[address.host][0], port))
+            await loses_its_leader_and_goes_on(deaf)
 
 
 class LoopbackMachine(Machine):
@@ -178,31 +166,28 @@ class LoopbackMachine(Machine):
         return super().bind(("127.0.0.1" if address[0] in ANY_ADDRESSES else address[0], address[1]), backlog)
 
 
-def test_a_member_that_names_itself_0000_is_found_by_others(tmp_path):
+async def test_a_member_that_names_itself_0000_is_found_by_others(tmp_path):
     """The leader's own address must reach nobody as it stands in its file; neither must it after a restart."""
 
-    async def main():
-        async with written(tmp_path) as them:
-            for sid in (1, 2, 3):
-                own = them.line(sid).replace("=127.0.0.1:", "=0.0.0.0:")
-                them.write(sid, *(own if each == sid else them.line(each) for each in (1, 2, 3)))
-                them.machines[sid] = LoopbackMachine()
-            await them.start(1, 3)
-            await them.serving(1, 3)
-            await them.start(2)
-            await them.serving(2)
-            for sid in (1, 2, 3):
-                (file,) = them.file(sid).parent.glob("zoo.cfg.dynamic.*")
-                assert sorted(file.read_text().splitlines()) == [them.line(each) for each in (1, 2, 3)]
-            for sid in (3, 1):
-                await them.stop(sid)
-                await them.start(sid)
-                await them.serving(1, 2, 3)
-
-    asyncio.run(main())
+    async with written(tmp_path) as them:
+        for sid in (1, 2, 3):
+            own = them.line(sid).replace("=127.0.0.1:", "=0.0.0.0:")
+            them.write(sid, *(own if each == sid else them.line(each) for each in (1, 2, 3)))
+            them.machines[sid] = LoopbackMachine()
+        await them.start(1, 3)
+        await them.serving(1, 3)
+        await them.start(2)
+        await them.serving(2)
+        for sid in (1, 2, 3):
+            (file,) = them.file(sid).parent.glob("zoo.cfg.dynamic.*")
+            assert sorted(file.read_text().splitlines()) == [them.line(each) for each in (1, 2, 3)]
+        for sid in (3, 1):
+            await them.stop(sid)
+            await them.start(sid)
+            await them.serving(1, 2, 3)
 
 
-def test_a_member_whose_address_changes_is_found_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_member_whose_address_changes_is_found_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     names = {"alpha": "127.0.0.1", "beta": "127.0.0.2", "gamma": "127.0.0.3"}
     ask = socket.getaddrinfo
 
@@ -211,23 +196,20 @@ def test_a_member_whose_address_changes_is_found_again(tmp_path: Path, monkeypat
 
     monkeypatch.setattr(socket, "getaddrinfo", resolve)
 
-    async def main() -> None:
-        async with members(tmp_path) as them:
-            place(them, {1: "alpha", 2: "beta", 3: "gamma"})
-            await them.start(1, 2, 3)
-            await them.serving()
-            async with client(them.hosts()) as zk:
-                for sid, name, address in ((3, "gamma", "127.0.0.33"), (2, "beta", "127.0.0.22")):
-                    await zk.persist(partial(zk.ensure, f"/before-{sid}"))
-                    await them.stop(sid)
-                    names[name] = address
-                    await zk.persist(partial(zk.ensure, f"/without-{sid}"))
-                    await them.start(sid)
-                    while them.peers[sid].server is None:
-                        await asyncio.sleep(0.01)
-                # Those two are enough only if they find each other where they have gone.
-                await them.stop(1)
-                await zk.persist(lambda: zk.ensure("/after"))
-                assert {"before-3", "without-2", "after"} <= set(await zk.get_children("/"))
-
-    asyncio.run(main())
+    async with members(tmp_path) as them:
+        place(them, {1: "alpha", 2: "beta", 3: "gamma"})
+        await them.start(1, 2, 3)
+        await them.serving()
+        async with client(them.hosts()) as zk:
+            for sid, name, address in ((3, "gamma", "127.0.0.33"), (2, "beta", "127.0.0.22")):
+                await zk.persist(partial(zk.ensure, f"/before-{sid}"))
+                await them.stop(sid)
+                names[name] = address
+                await zk.persist(partial(zk.ensure, f"/without-{sid}"))
+                await them.start(sid)
+                while them.peers[sid].server is None:
+                    await asyncio.sleep(0.01)
+            # Those two are enough only if they find each other where they have gone.
+            await them.stop(1)
+            await zk.persist(lambda: zk.ensure("/after"))
+            assert {"before-3", "without-2", "after"} <= set(await zk.get_children("/"))

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     import pytest
 
 
-def test_only_members_get_in(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_only_members_get_in(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     def settings(key: Path, password: str = "m-secret") -> dict[str, str]:
         logins = tmp_path / ("wrong.conf" if password == "wrong" else "jaas.conf")
         logins.write_text(LOGINS.format(password))
@@ -69,8 +69,5 @@ def test_only_members_get_in(tmp_path: Path, caplog: pytest.LogCaptureFixture) -
         finally:
             await them.stop(*them.peers)
 
-    async def limited() -> None:
-        async with asyncio.timeout(60):
-            await main()
-
-    asyncio.run(limited())
+    async with asyncio.timeout(60):
+        await main()

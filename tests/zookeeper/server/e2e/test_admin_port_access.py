@@ -122,41 +122,38 @@ def test_a_server_that_requires_certificates(tmp_path):
     asyncio.run(main())
 
 
-def test_acls_hold_on_a_server_that_serves_everybody(tmp_path):
-    async def main():
-        async with running(tmp_path, {}) as server, corral.connect(f"127.0.0.1:{server.port}") as zk:
-            assert await allowed(server, "digest nobody:nothing") == EVERY
-            await zk.add_auth("digest", "ada:a-secret")
-            await zk.create("/open", b"1", ephemeral=True)
-            await zk.create("/closed", b"was open once")
-            await zk.set_acl("/closed", corral.CREATOR)
-            await zk.create("/closed/lock", ephemeral=True)
-            await zk.create("/gone", b"1", acl=corral.CREATOR)
-            await zk.delete("/gone")
-            await zk.create("/shown", acl=[*corral.CREATOR, corral.Acl("world", "anyone", "r")])
-            for path in ("/open", "/closed/lock"):
-                await zk.get(path, watch=lambda _: None)
+async def test_acls_hold_on_a_server_that_serves_everybody(tmp_path):
+    async with running(tmp_path, {}) as server, corral.connect(f"127.0.0.1:{server.port}") as zk:
+        assert await allowed(server, "digest nobody:nothing") == EVERY
+        await zk.add_auth("digest", "ada:a-secret")
+        await zk.create("/open", b"1", ephemeral=True)
+        await zk.create("/closed", b"was open once")
+        await zk.set_acl("/closed", corral.CREATOR)
+        await zk.create("/closed/lock", ephemeral=True)
+        await zk.create("/gone", b"1", acl=corral.CREATOR)
+        await zk.delete("/gone")
+        await zk.create("/shown", acl=[*corral.CREATOR, corral.Acl("world", "anyone", "r")])
+        for path in ("/open", "/closed/lock"):
+            await zk.get(path, watch=lambda _: None)
 
-            for name in ("dump", "watches", "watches_by_path"):
-                anonymous, own = [(await ask(server, f"/commands/{name}", login)).body for login in (None, ADA)]
-                assert (b"/open" in anonymous, b"/closed" in anonymous, b"/closed/lock" in own) == (True, False, True)
-            for path in ("/closed", "/gone"):
-                statuses = [(await ask(server, f"/commands/history?path={path}", who)).status for who in (None, ADA)]
-                assert statuses == [403, 200]
-            (created,) = json.loads((await ask(server, "/commands/history?path=/shown")).body)["changes"]
-            assert [name for _, scheme, name in created["acl"] if scheme == "digest"] == ["ada:x"]
+        for name in ("dump", "watches", "watches_by_path"):
+            anonymous, own = [(await ask(server, f"/commands/{name}", login)).body for login in (None, ADA)]
+            assert (b"/open" in anonymous, b"/closed" in anonymous, b"/closed/lock" in own) == (True, False, True)
+        for path in ("/closed", "/gone"):
+            statuses = [(await ask(server, f"/commands/history?path={path}", who)).status for who in (None, ADA)]
+            assert statuses == [403, 200]
+        (created,) = json.loads((await ask(server, "/commands/history?path=/shown")).body)["changes"]
+        assert [name for _, scheme, name in created["acl"] if scheme == "digest"] == ["ada:x"]
 
-            # All permissions on / are not enough: anybody can get them while / has its first ACL.
-            snapshot = await ask(server, "/commands/snapshot", SUPER)
-            assert (snapshot.status, (await ask(server, "/commands/snapshot", ADA)).status) == (200, 200)
-            assert (await ask(server, "/commands/snapshot", "digest nobody:nothing")).status == 403
-            assert (await ask(server, "/commands/restore", "digest nobody:nothing", snapshot.body)).status == 403
+        # All permissions on / are not enough: anybody can get them while / has its first ACL.
+        snapshot = await ask(server, "/commands/snapshot", SUPER)
+        assert (snapshot.status, (await ask(server, "/commands/snapshot", ADA)).status) == (200, 200)
+        assert (await ask(server, "/commands/snapshot", "digest nobody:nothing")).status == 403
+        assert (await ask(server, "/commands/restore", "digest nobody:nothing", snapshot.body)).status == 403
 
-            caller, query = anonymous_caller(server.config, "127.0.0.1"), {"id": f"{zk.session.id % (1 << 64):x}"}
-            result = await own_commands.run(server.subject, "end_session", query, caller, may_change=True)
-            assert "ACLs protect" in result["error"]
-
-    asyncio.run(main())
+        caller, query = anonymous_caller(server.config, "127.0.0.1"), {"id": f"{zk.session.id % (1 << 64):x}"}
+        result = await own_commands.run(server.subject, "end_session", query, caller, may_change=True)
+        assert "ACLs protect" in result["error"]
 
 
 def test_a_client_port_on_loopback_keeps_data_from_other_machines(tmp_path):

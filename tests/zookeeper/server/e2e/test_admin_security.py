@@ -42,27 +42,24 @@ def plain(chunked: bytes) -> bytes:
     return found
 
 
-def test_a_member_refuses_a_snapshot_and_says_what_to_do(tmp_path: Path) -> None:
+async def test_a_member_refuses_a_snapshot_and_says_what_to_do(tmp_path: Path) -> None:
     (tmp_path / "myid").write_text("1")
     member = {"server.1": "127.0.0.1:{}:{}", "initLimit": "150", "syncLimit": "150", "standaloneEnabled": "false"}
     member["server.1"] = member["server.1"].format(free_port(), free_port())
 
-    async def main() -> None:
-        server = make_program(from_properties(settings(tmp_path, **member, tickTime="200")))
-        await server.start()
-        assert server.admin_ports is not None
-        (port,) = server.admin_ports.ports
-        while (await ask(port, "GET", "isro"))[2].count(b"currently serving"):
-            await asyncio.sleep(0.02)
-        # The body is longer than one that is kept in memory.
-        status, _, body = await ask(port, "POST", "restore", ROOT, bytes(3 << 20))
-        assert (status, b"initialize --force --snapshot FILE" in body) == (409, True)
-        await server.stop()
-
-    asyncio.run(main())
+    server = make_program(from_properties(settings(tmp_path, **member, tickTime="200")))
+    await server.start()
+    assert server.admin_ports is not None
+    (port,) = server.admin_ports.ports
+    while (await ask(port, "GET", "isro"))[2].count(b"currently serving"):
+        await asyncio.sleep(0.02)
+    # The body is longer than one that is kept in memory.
+    status, _, body = await ask(port, "POST", "restore", ROOT, bytes(3 << 20))
+    assert (status, b"initialize --force --snapshot FILE" in body) == (409, True)
+    await server.stop()
 
 
-def test_snapshots_are_sent_and_restored(tmp_path: Path) -> None:
+async def test_snapshots_are_sent_and_restored(tmp_path: Path) -> None:
     given = settings(
         tmp_path / "data",
         **{
@@ -75,55 +72,52 @@ def test_snapshots_are_sent_and_restored(tmp_path: Path) -> None:
     )
     (tmp_path / "zoo.cfg").write_text("".join(f"{key}={text}\n" for key, text in given.items()))
 
-    async def main() -> None:
-        server = make_program(load(tmp_path / "zoo.cfg", environment={}))
-        await server.start()
-        assert server.admin_ports is not None
-        (port,) = server.admin_ports.ports
-        tls = client_context(tmp_path)
-        address = f"127.0.0.1:{server.port}"
+    server = make_program(load(tmp_path / "zoo.cfg", environment={}))
+    await server.start()
+    assert server.admin_ports is not None
+    (port,) = server.admin_ports.ports
+    tls = client_context(tmp_path)
+    address = f"127.0.0.1:{server.port}"
+    async with corral.connect(address) as zk:
+        await zk.add_auth("digest", "root:r-secret")
+        await zk.set_acl("/", corral.CREATOR)
+        await zk.create("/kept", b"1")
+        status, head, body = await ask(port, "GET", "snapshot", ROOT, tls=tls)
+        assert status == 200
+        assert b"last_zxid: 0x" in head
+        assert b"strict-transport-security" in head
+        snapshot = plain(body)
+        await zk.set("/kept", b"2")
+        await zk.create("/later")
+
+    for login, expected in (("", 401), ("nonsense x", 401), ("digest joe:guessed", 403), ("ip", 403)):
+        assert (await ask(port, "GET", "snapshot", login))[0] == expected
+        assert (await ask(port, "POST", "restore", login, snapshot))[0] == expected
+    status, _, body = await ask(port, "POST", "restore", ROOT, snapshot[:-9])
+    assert status == 500
+    assert b"the data stay as they are" in body
+    assert "t-secret" not in str(await ask(port, "GET", "icfg"))
+
+    status, _, body = await ask(port, "POST", "restore", ROOT, snapshot, tls)
+    assert status == 200, body
+    restored = json.loads(body)["last_zxid"]
+    figures = dict(server.words.monitored())
+    assert (figures["cnt_restore_time"], figures["insecure_admin_count"]) == (1, 10)
+    for _ in range(2):
         async with corral.connect(address) as zk:
             await zk.add_auth("digest", "root:r-secret")
-            await zk.set_acl("/", corral.CREATOR)
-            await zk.create("/kept", b"1")
-            status, head, body = await ask(port, "GET", "snapshot", ROOT, tls=tls)
-            assert status == 200
-            assert b"last_zxid: 0x" in head
-            assert b"strict-transport-security" in head
-            snapshot = plain(body)
-            await zk.set("/kept", b"2")
-            await zk.create("/later")
-
-        for login, expected in (("", 401), ("nonsense x", 401), ("digest joe:guessed", 403), ("ip", 403)):
-            assert (await ask(port, "GET", "snapshot", login))[0] == expected
-            assert (await ask(port, "POST", "restore", login, snapshot))[0] == expected
-        status, _, body = await ask(port, "POST", "restore", ROOT, snapshot[:-9])
-        assert status == 500
-        assert b"the data stay as they are" in body
-        assert "t-secret" not in str(await ask(port, "GET", "icfg"))
-
-        status, _, body = await ask(port, "POST", "restore", ROOT, snapshot, tls)
-        assert status == 200, body
-        restored = json.loads(body)["last_zxid"]
-        figures = dict(server.words.monitored())
-        assert (figures["cnt_restore_time"], figures["insecure_admin_count"]) == (1, 10)
-        for _ in range(2):
-            async with corral.connect(address) as zk:
-                await zk.add_auth("digest", "root:r-secret")
-                assert (await zk.get("/kept")).data == b"1"
-                assert await zk.exists("/later") is None
-                assert (await zk.set("/kept", b"1")).mzxid > restored
-            # The data are there after a restart as well.
-            await server.stop()
-            text = (tmp_path / "zoo.cfg").read_text().replace("admin.rateLimiterIntervalInMS=0", "")
-            (tmp_path / "zoo.cfg").write_text(text)
-            server = make_program(load(tmp_path / "zoo.cfg", environment={}))
-            await server.start()
-            address = f"127.0.0.1:{server.port}"
-        assert server.admin_ports is not None
-        (port,) = server.admin_ports.ports
-        asked = [await ask(port, "GET", "snapshot?streaming=false", ROOT) for _ in range(2)]
-        assert [status for status, *_ in asked] == [200, 429]
+            assert (await zk.get("/kept")).data == b"1"
+            assert await zk.exists("/later") is None
+            assert (await zk.set("/kept", b"1")).mzxid > restored
+        # The data are there after a restart as well.
         await server.stop()
-
-    asyncio.run(main())
+        text = (tmp_path / "zoo.cfg").read_text().replace("admin.rateLimiterIntervalInMS=0", "")
+        (tmp_path / "zoo.cfg").write_text(text)
+        server = make_program(load(tmp_path / "zoo.cfg", environment={}))
+        await server.start()
+        address = f"127.0.0.1:{server.port}"
+    assert server.admin_ports is not None
+    (port,) = server.admin_ports.ports
+    asked = [await ask(port, "GET", "snapshot?streaming=false", ROOT) for _ in range(2)]
+    assert [status for status, *_ in asked] == [200, 429]
+    await server.stop()

@@ -54,7 +54,7 @@ def test_clients(running: kdc.Kdc, tmp_path: Path) -> None:
         asyncio.run(main(server.port))
 
 
-def test_members(running: kdc.Kdc, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_members(running: kdc.Kdc, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     member, mallory = running.keytab("zkquorum/127.0.0.1"), running.keytab("mallory")
 
     def settings(principal: str, keytab: Path) -> dict[str, str]:
@@ -69,19 +69,16 @@ def test_members(running: kdc.Kdc, tmp_path: Path, caplog: pytest.LogCaptureFixt
             "quorum.auth.kerberos.servicePrincipal": "zkquorum/_HOST",
         }
 
-    async def main() -> None:
-        them = ConfiguredMembers(tmp_path, 3)
-        try:
-            async with asyncio.timeout(60):
-                them.settings = settings("zkquorum/127.0.0.1", member)
-                await them.start(1, 2)
-                await them.serving()
-                them.settings = settings("mallory", mallory)
-                await them.start(3)
-                while "mallory@CORRAL.TEST is not a member's principal" not in caplog.text:
-                    await asyncio.sleep(0.02)
-                assert them.peers[3].server is None
-        finally:
-            await them.stop(*them.peers)
-
-    asyncio.run(main())
+    them = ConfiguredMembers(tmp_path, 3)
+    try:
+        async with asyncio.timeout(60):
+            them.settings = settings("zkquorum/127.0.0.1", member)
+            await them.start(1, 2)
+            await them.serving()
+            them.settings = settings("mallory", mallory)
+            await them.start(3)
+            while "mallory@CORRAL.TEST is not a member's principal" not in caplog.text:
+                await asyncio.sleep(0.02)
+            assert them.peers[3].server is None
+    finally:
+        await them.stop(*them.peers)

@@ -199,7 +199,9 @@ class Application:
         wait_until(lambda: len(self.committed) > before or (self._work.done() and self._work.result()), "a commit", 300)
 
     def _write(self, group):
-        producer = Producer(self._settings | {"transactional.id": "app", "transaction.timeout.ms": 300_000})
+        # librdkafka looks for a stopped group coordinator's successor only when a connection changes: its issue 5511.
+        settings = self._settings | {"connections.max.idle.ms": 30_000}
+        producer = Producer(settings | {"transactional.id": "app", "transaction.timeout.ms": 300_000})
         producer.init_transactions(300)
         for number in itertools.count(1):
             is_last = self._ended.wait(0.3)

@@ -25,6 +25,7 @@ pytest_plugins = [
     "tests.ci_rules",
     "tests.event_loops",
     "tests.timeouts",
+    "tests.stalls",
     "tests.folder_times",
     "tests.selection",
     "tests.support.cli.followed",

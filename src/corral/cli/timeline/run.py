@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from corral.timeline.specification.model import Specification
     from corral.timeline.tasks.task import Limits, Task
 
+_SESSION_S: Final = 10.0
 _files: Final = click.argument("files", nargs=-1, required=True, type=existing_file, metavar="FILE…")
 
 
@@ -147,7 +148,7 @@ def run(
     with ExitStack() as stack:
         client = None
         if zookeeper is not None:
-            client = stack.enter_context(_connected(zookeeper, client_configuration, session_timeout or 10.0))
+            client = stack.enter_context(_connected(zookeeper, client_configuration, session_timeout or _SESSION_S))
         tasks = [
             Task(
                 given,

@@ -154,7 +154,8 @@ def test_omissions_need_consent_and_blockers_have_none(tmp_path):
     assert Takeover.read(node.logs).end == (1, 5)
 
 
-def test_running_and_wrong_nodes_are_refused(tmp_path):
+@pytest.mark.short_timeouts
+def test_running_and_wrong_nodes_are_refused(tmp_path, monkeypatch):
     node, other = Node(tmp_path, records=topic("t")), Node(tmp_path, 2, records=[bytes([1, 99, 0, 0])])
     with DirectoryLock(node.logs, ".lock", keeps_out_java=True):
         assert "a running node uses" in takeover(node, status=1)
@@ -167,6 +168,7 @@ def test_running_and_wrong_nodes_are_refused(tmp_path):
     assert "different clusters" in takeover(node, other, status=1)
     write_identity(other.logs, 3)
     assert "belongs to node 3" in takeover(other, status=1)
+    monkeypatch.setattr("corral.node.dialing._STATUS_TIMEOUT_S", 0.05)  # This listener never responds.
     with socket.create_server(("127.0.0.1", node.controller_port)):
         assert "not Corral's runs at" in takeover(node, status=1)
         assert Takeover.read(node.logs) is None

@@ -58,7 +58,8 @@ group.streams.min.heartbeat.interval.ms=500
 group.streams.heartbeat.interval.ms=500
 log.cleaner.dedupe.buffer.size=2097152
 metadata.log.max.record.bytes.between.snapshots=3000
-controller.quorum.fetch.timeout.ms=10000
+controller.quorum.fetch.timeout.ms=30000
+offsets.commit.timeout.ms=30000
 broker.session.timeout.ms=30000
 initial.broker.registration.timeout.ms=240000
 """

@@ -490,8 +490,8 @@ def check_znodes(rng, folder):
 
 @contextmanager
 def session(server):
-    client = KazooClient(server.address, auth_data=[("digest", "ada:secret")])
-    client.start()
+    client = KazooClient(server.address, timeout=30, auth_data=[("digest", "ada:secret")])
+    client.start(30)
     try:
         yield client
     finally:

@@ -9,7 +9,6 @@ import sys
 import threading
 import time
 from contextlib import nullcontext
-from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -18,7 +17,7 @@ from confluent_kafka.admin import AdminClient
 
 from corral.kafka.client.properties import ClientProperties
 from corral.kafka.client.reading.walking import walk
-from corral.kafka.copying import client, group_offsets
+from corral.kafka.copying import group_offsets
 from corral.kafka.copying.client import CopyClient
 from corral.kafka.copying.errors import PartitionError
 from corral.kafka.copying.inventory import PROGRESS_TOPIC
@@ -291,9 +290,14 @@ def test_a_group_does_not_move_while_a_transaction_has_its_offsets(brokers, monk
     producer.begin_transaction()
     with Consumer({"bootstrap.servers": source.address, "group.id": "pending"}) as consumer:
         producer.send_offsets_to_transaction([TopicPartition("pending", 0, 8)], consumer.consumer_group_metadata())
+
+    async def read_without_retries(cluster, *arguments):
+        with monkeypatch.context() as patch:
+            patch.setattr(cluster, "retry_s", 0)
+            return await group_offsets.read_groups(cluster, *arguments)
+
     with monkeypatch.context() as patch:
-        patch.setattr(group_offsets, "fetch_group_offsets", partial(group_offsets.fetch_group_offsets, retry_s=0))
-        patch.setattr(client, "TIMEOUT_S", 0.5)
+        patch.setattr(cutover_module, "read_groups", read_without_retries)
         assert "cannot read the offsets of pending" in run(brokers, "pending", "cutover", "pending", status=1)
     producer.commit_transaction()
     run(brokers, "pending", "cutover", "pending")

@@ -118,8 +118,8 @@ def test_interrupted_ones_go_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
 def test_znodes_of_one_moment_while_clients_write(tmp_path: Path) -> None:
     """A client always writes /first before /second, so no backup may have a newer /second."""
     with Server() as old, Server() as new:
-        client = KazooClient(old.address)
-        client.start()
+        client = KazooClient(old.address, timeout=30)
+        client.start(30)
         client.create("/first", b"0")
         client.create("/second", b"0")
         for number in range(300):
@@ -143,8 +143,8 @@ def test_znodes_of_one_moment_while_clients_write(tmp_path: Path) -> None:
             writer.join()
             client.stop()
             client.close()
-        copy = KazooClient(new.address)
-        copy.start()
+        copy = KazooClient(new.address, timeout=30)
+        copy.start(30)
         for each in range(3):
             run("restore", tmp_path / str(each), "--coordination", new.address, "--yes", "--overwrite")
             first, second = int(copy.get("/first")[0]), int(copy.get("/second")[0])

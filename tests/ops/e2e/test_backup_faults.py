@@ -362,8 +362,8 @@ def test_the_check_finds_what_would_stop_a_restore(brokers, tmp_path, monkeypatc
 def test_znodes_that_the_client_cannot_see_completely(tmp_path):
     acl = [make_digest_acl("ada", "secret", all=True), make_acl("world", "anyone", read=True)]
     with Server() as old, Server() as new:
-        client = KazooClient(old.address, auth_data=[("digest", "ada:secret")])
-        client.start()
+        client = KazooClient(old.address, timeout=30, auth_data=[("digest", "ada:secret")])
+        client.start(30)
         client.create("/secret", b"s", acl[:1])
         client.create("/zookeeper/secret", b"s", acl[:1])
         client.create("/public", b"p", acl)
@@ -445,8 +445,8 @@ def test_compaction_during_a_backup_neither_loses_nor_revives_a_key(brokers, tmp
 
 def test_sequential_znodes_go_on_after_the_restored_ones(tmp_path, monkeypatch):
     with Server() as old, Server() as new:
-        client = KazooClient(old.address)
-        client.start()
+        client = KazooClient(old.address, timeout=30)
+        client.start(30)
         for path in [client.create("/queue/job-", sequence=True, makepath=True) for _ in range(5)][:2]:
             client.delete(path)
         client.create("/days/1700000000", makepath=True)

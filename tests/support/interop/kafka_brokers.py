@@ -16,7 +16,7 @@ from corral import sync
 from corral.kafka.protocol.messages.cluster import ApiVersionsRequest, MetadataRequest
 from tests.support.interop.peers import HERE, KAFKA_JARS, LOOPBACK, free_port, java
 from tests.support.kafka.running_broker import KafkaConnection
-from tests.support.waiting import wait_until
+from tests.support.waiting import SHORTEST_S, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -69,6 +69,7 @@ class KafkaBroker:
             "zookeeper.connect": zookeeper,
             "zookeeper.session.timeout.ms": SESSION_TIMEOUT_MS,
             "zookeeper.connection.timeout.ms": int(LIMIT_S * 1000),
+            "offsets.commit.timeout.ms": SHORTEST_S * 1000,
             "offsets.topic.replication.factor": 1,
             "offsets.topic.num.partitions": 3,
             "transaction.state.log.replication.factor": 1,

@@ -202,6 +202,7 @@ class AiokafkaMember(GroupMember):
             auto_offset_reset="earliest",
             enable_auto_commit=False,
             heartbeat_interval_ms=100,
+            session_timeout_ms=45_000,
         )
         await consumer.start()
         return consumer

@@ -176,6 +176,7 @@ async def test_a_listener_without_logins_says_so(tmp_path: Path) -> None:
         assert answer.error_code == ErrorCode.ILLEGAL_SASL_STATE
 
 
+@pytest.mark.virtual_time
 async def test_brokers_log_in_at_each_other(tmp_path: Path) -> None:
     """Their logins end again and again, and replication goes on."""
     async with three_brokers(tmp_path, **PLAIN, connections_max_reauth_ms=400) as brokers:

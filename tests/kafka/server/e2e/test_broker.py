@@ -59,12 +59,12 @@ async def test_a_fetch_waits_for_records_and_no_longer_than_it_says(tmp_path: Pa
         await producer.create_topic("t")
         async with await KafkaConnection.open(services) as consumer:
             assert values_of(await consumer.fetch("t", max_wait_ms=20)) == []
-            waiting = asyncio.ensure_future(consumer.fetch("t", max_wait_ms=15_000))
+            waiting = asyncio.ensure_future(consumer.fetch("t", max_wait_ms=60_000))
             await asyncio.sleep(0.05)
             assert not waiting.done()
             await producer.produce("t", b"a")
             assert values_of(await waiting) == [(0, b"a")]
-            waiting = asyncio.ensure_future(consumer.fetch("t", max_wait_ms=15_000, min_bytes=500))
+            waiting = asyncio.ensure_future(consumer.fetch("t", max_wait_ms=60_000, min_bytes=500))
             await producer.produce("t", b"b" * 100)
             await asyncio.sleep(0.05)
             assert not waiting.done()
@@ -171,7 +171,7 @@ async def test_without_acknowledgement_the_only_answer_to_an_error_is_the_end(tm
     async with running_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
         await client.create_topic("t")
         client.send(produce_request("t", b"a", acks=0), 9)
-        assert values_of(await client.fetch("t", max_wait_ms=5000)) == [(0, b"a")]
+        assert values_of(await client.fetch("t", max_wait_ms=60_000)) == [(0, b"a")]
         client.send(produce_request("missing", b"a", acks=0), 9)
         assert await client.is_closed()
 

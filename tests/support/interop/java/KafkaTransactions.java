@@ -34,7 +34,6 @@ public final class KafkaTransactions {
                 "transaction.timeout.ms", timeoutMs,
                 "max.block.ms", 120_000,
                 "delivery.timeout.ms", 120_000,
-                "request.timeout.ms", 10_000,
                 "linger.ms", 0);
         KafkaProducer<String, String> made =
                 new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer());

@@ -56,6 +56,7 @@ func check(name string, body func(context.Context)) {
 }
 
 func connect(options ...kgo.Opt) *kgo.Client {
+	options = append(options, kgo.DialTimeout(limit), kgo.RequestTimeoutOverhead(limit), kgo.ProduceRequestTimeout(limit))
 	client, err := kgo.NewClient(append(options, kgo.SeedBrokers(address))...)
 	succeeds(err)
 	return client

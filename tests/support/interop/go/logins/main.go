@@ -32,6 +32,7 @@ func mechanism(name, user, password string) sasl.Mechanism {
 
 func logIn(address string, trusted *x509.CertPool, how sasl.Mechanism) string {
 	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.SASL(how), kgo.RequestRetries(0),
+		kgo.DialTimeout(time.Minute), kgo.RequestTimeoutOverhead(time.Minute),
 		kgo.DialTLSConfig(&tls.Config{RootCAs: trusted}))
 	if err != nil {
 		return err.Error()

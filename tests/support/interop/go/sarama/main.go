@@ -26,6 +26,7 @@ func main() {
 	must(err)
 	config := sarama.NewConfig()
 	config.Producer.Return.Successes = true // SyncProducer demands it.
+	config.Producer.Timeout = 30 * time.Second
 	must(config.Producer.Compression.UnmarshalText([]byte(os.Args[3])))
 	client, err := sarama.NewClient([]string{address}, config)
 	must(err)

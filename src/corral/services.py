@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import logging
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from corral import client
 from corral.kafka.kraft.guard import check_taken_over
@@ -15,10 +15,11 @@ from corral.kafka.security.znode_acls import broker_acl, warn_while_exposed
 from corral.kafka.server.broker import Broker
 from corral.kafka.server.full_disks import live_znodes, make_room, sharing_disk
 from corral.system.disk.lock import DirectoryLock
+from corral.system.errors import StorageError
 from corral.system.host import Machine
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Coroutine, Iterable
     from pathlib import Path
 
     from corral.kafka.monitor.admin_port import AdminPort
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
     from corral.zookeeper.server.server import Server
 
 log = logging.getLogger(__name__)
+
+T = TypeVar("T")
 
 
 class Services:
@@ -118,14 +121,35 @@ class Services:
         session_ms = zookeeper.zookeeper_session_timeout_ms
         security = self.config.zookeeper_client
         acl_of = functools.partial(broker_acl, is_private=security.is_private)
-        self._client = await client.connect(
+        connecting = client.connect(
             address,
             session_timeout=session_ms / 1000,
             connect_timeout=(zookeeper.zookeeper_connection_timeout_ms or session_ms) / 1000,
             properties=properties,
             default_acl=acl_of if security.sets_acl else None,
-        ).start()
+        )
+        self._client = await self._while_coordinating(connecting.start())
         return self._client
+
+    async def _while_coordinating(self, step: Coroutine[Any, Any, T]) -> T:
+        """A coordination service in this process does not come back after a failure, so nothing may wait for it."""
+        if self.coordination is None:
+            return await step
+        ended = StorageError("the coordination service has ended", self.coordination.config.data_dir)
+        return await self._unless_stopped(step, self.coordination.stopped, ended)
+
+    async def _unless_stopped(self, step: Coroutine[Any, Any, T], stopped: asyncio.Event, error: Exception) -> T:
+        """Cancel a step of the start once ``stopped`` is set. Then raise :attr:`failed`, or else ``error``."""
+        running, ended = asyncio.create_task(step), asyncio.create_task(stopped.wait())
+        try:
+            await asyncio.wait([running, ended], return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            ended.cancel()
+            running.cancel()
+            await asyncio.wait([running])
+        if running.cancelled():
+            raise self.failed or error
+        return running.result()
 
     async def _make_room(self, open_znodes: OpenZnodes, beside: Path | None = None) -> None:
         """Free space on full disks; with ``beside``, only on the disk of that directory."""
@@ -162,7 +186,7 @@ class Services:
                 if identity.broker_id is not None:
                     await remove_registration(zookeeper, identity.broker_id)
         self.broker = self.make_broker(zookeeper)
-        await self.broker.start()
+        await self._while_coordinating(self.broker.start())
         self._watches = [asyncio.create_task(self._end_with_either())]
         if self.broker.authorizer is not None and self.config.node is None:
             is_private = self.config.zookeeper_client.is_private

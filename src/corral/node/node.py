@@ -70,7 +70,9 @@ class Node(Services):
             await self.member.start()
             self._tasks.append(asyncio.create_task(self._end_with(self.member)))
         try:
-            await self._start_unless_ended()
+            # A controller that fails ends the wait for the quorum.
+            ended = StorageError("the controller has ended", self.settings.metadata_directory)
+            await self._unless_stopped(super().start(), self.stopped, ended)
         except (Exception, asyncio.CancelledError):
             await self._stop_controller()
             raise
@@ -94,19 +96,6 @@ class Node(Services):
         self._runs_broker, self._accepts_loss = False, accepts_loss
         await self.start()
         return self._quorum.zookeeper
-
-    async def _start_unless_ended(self) -> None:
-        """A controller that fails ends the wait for the quorum."""
-        starting, ended = asyncio.create_task(super().start()), asyncio.create_task(self.stopped.wait())
-        try:
-            await asyncio.wait([starting, ended], return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            ended.cancel()
-            starting.cancel()
-            await asyncio.wait([starting])
-        if starting.cancelled():
-            raise self.failed or StorageError("the controller has ended", self.settings.metadata_directory)
-        starting.result()
 
     def _make_member(self, settings: MemberSettings) -> Program:
         # Imported here because each process needs only one of them.

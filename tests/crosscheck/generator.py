@@ -22,6 +22,7 @@ from corral.jute.ops import OpCode
 from tests.crosscheck import calls
 from tests.crosscheck.material import GOOD_ACLS, QUOTA_ROOTS, ROOTS
 from tests.crosscheck.plan import (
+    SHORT_TIMEOUT_MS,
     Acls,
     Batch,
     Bytes,
@@ -42,16 +43,18 @@ CONNECTIONS: Final = 6
 """So many connections are open at most, besides the monitor's."""
 
 EXPIRIES: Final = 3
-"""Sessions left to expire in one plan: each takes a few seconds."""
+"""Sessions left to expire in one plan: each takes a second or two."""
 
 CALLS_PER_CHECKPOINT: Final = 400
 
-SHORT_TIMEOUT_MS: Final = 4000
 LONG_TIMEOUT_MS: Final = 600_000
 TIMEOUTS_MS: Final = (LONG_TIMEOUT_MS, LONG_TIMEOUT_MS, LONG_TIMEOUT_MS, 300_000, 2**31 - 1, 601_000)
 """Of sessions that must outlive a pause; what the server makes of odd ones is asked with sessions that expire."""
 
 SHORT_TIMEOUTS_MS: Final = (SHORT_TIMEOUT_MS, SHORT_TIMEOUT_MS - 1, 1, 0, -1, -(2**31))
+
+RARE_CALLS: Final = (calls.reconfig, calls.delete_container, calls.sasl, calls.long_data)
+"""Taken in turns, because random choices would leave one out of many plans."""
 
 BROKEN_FRAMES: Final = (
     b"\x00\x00\x00\x00",
@@ -91,14 +94,13 @@ class _Generator:
     steps: list[Step] = field(default_factory=list)
     open: dict[str, str] = field(default_factory=dict)
     """Connections and their sessions."""
-    short: set[str] = field(default_factory=set)
-    """Sessions that soon expire: they are never left without a connection, except to expire."""
     detached: list[str] = field(default_factory=list)
     ended: list[str] = field(default_factory=list)
     sessions: int = 0
     connections: int = 0
     requests: int = 0
     expiries: int = 0
+    rare_calls: int = 0
 
     def plan(self, count: int) -> list[Step]:
         self._plant()
@@ -141,8 +143,8 @@ class _Generator:
         elif choice < 0.91:
             self._batch(connection, [calls.authenticate(random)])
         elif choice < 0.925:
-            special = random.choice((calls.reconfig, calls.delete_container, calls.sasl, calls.long_data))
-            self._batch(connection, [special(random)])
+            self._batch(connection, [RARE_CALLS[self.rare_calls % len(RARE_CALLS)](random)])
+            self.rare_calls += 1
         elif choice < 0.94:
             self._drop(connection)
         elif choice < 0.96:
@@ -154,7 +156,7 @@ class _Generator:
         elif choice < 0.982:
             self.steps.append(Raw("stranger", random.choice(BROKEN_HANDSHAKES)))
         elif choice < 0.99:
-            self._expire()
+            self._expire(connection)
         else:
             self._bad_open()
 
@@ -193,16 +195,13 @@ class _Generator:
         self.sessions += 1
         session = f"s{self.sessions}"
         connection = self._new_connection()
-        brief = random.random() < 0.1
-        if brief:
-            self.short.add(session)
         behind = tuple(self._clean_calls(random.randrange(1, 5))) if random.random() < 0.2 else ()
         self.requests += len(behind)
         self.steps.append(
             Open(
                 connection,
                 session,
-                timeout_ms=random.choice(SHORT_TIMEOUTS_MS if brief else TIMEOUTS_MS),
+                timeout_ms=random.choice(TIMEOUTS_MS),
                 zxid_ahead=random.choice((None, None, 0, -1, -1000)),
                 read_only_byte=random.choice((b"\x00", b"\x00", b"\x01", b"", b"\x02")),
                 calls=behind,
@@ -211,11 +210,7 @@ class _Generator:
         self.open[connection] = session
 
     def _drop(self, connection: str) -> None:
-        session = self.open[connection]
-        if session in self.short:
-            return
-        del self.open[connection]
-        self.detached.append(session)
+        self.detached.append(self.open.pop(connection))
         self.steps.append(Drop(connection))
 
     def _reopen(self) -> None:
@@ -232,9 +227,8 @@ class _Generator:
         if random.random() < 0.7:
             behind = (calls.set_watches(random, clean=True), *self._clean_calls(random.randrange(3)))
         self.requests += len(behind)
-        timeout_ms = SHORT_TIMEOUT_MS if session in self.short else LONG_TIMEOUT_MS
         ahead = random.choice((0, 0, -3))
-        self.steps.append(Open(connection, session, Credentials.RIGHT, timeout_ms, ahead, calls=behind))
+        self.steps.append(Open(connection, session, Credentials.RIGHT, LONG_TIMEOUT_MS, ahead, calls=behind))
         self.open[connection] = session
 
     def _bad_open(self) -> None:
@@ -260,8 +254,6 @@ class _Generator:
     def _wrong_password(self, connection: str) -> None:
         """Not only is it refused: the connection that the session has is closed too."""
         session = self.random.choice(list(self.open.values()))
-        if session in self.short:
-            return
         for old in [name for name, each in self.open.items() if each == session]:
             del self.open[old]
         self.detached.append(session)
@@ -277,8 +269,6 @@ class _Generator:
     def _cut_off(self, connection: str) -> None:
         """Something after which the server closes the connection but keeps the session."""
         random = self.random
-        if self.open[connection] in self.short:
-            return
         self.detached.append(self.open.pop(connection))
         choice = random.random()
         if choice < 0.4:
@@ -289,13 +279,11 @@ class _Generator:
             self.steps.append(Raw(connection, random.choice(BROKEN_FRAMES)))
         self.requests += 1
 
-    def _expire(self) -> None:
-        candidates = [connection for connection, session in self.open.items() if session in self.short]
-        if not candidates or self.expiries >= EXPIRIES:
+    def _expire(self, connection: str) -> None:
+        if self.expiries >= EXPIRIES:
             return
+        random = self.random
         self.expiries += 1
-        connection = self.random.choice(candidates)
-        session = self.open.pop(connection)
-        self.short.discard(session)
-        self.ended.append(session)
-        self.steps.append(Expire(connection, drop=self.random.random() < 0.5))
+        self.ended.append(self.open.pop(connection))
+        watches = calls.set_watches(random, clean=True)
+        self.steps.append(Expire(connection, random.choice(SHORT_TIMEOUTS_MS), watches, drop=self.expiries % 2 == 0))

@@ -323,15 +323,25 @@ class Drop:
         return f"drop the socket of {self.connection}"
 
 
+SHORT_TIMEOUT_MS: Final = 1000
+"""The servers' ``minSessionTimeout``."""
+
+
 @dataclass(frozen=True, slots=True)
 class Expire:
-    """Nothing is sent for a session until the server has ended it. `drop`: its socket is closed at once."""
+    """A session reconnects with a short timeout, sets watches, and is then silent until the server has ended it.
+
+    No other step has a short session, which a stall would end. `drop`: the socket is closed after the handshake.
+    """
 
     connection: str
+    timeout_ms: int
+    watches: Call
     drop: bool
 
     def __str__(self) -> str:
-        return f"let the session of {self.connection} expire, {'socket closed' if self.drop else 'socket left open'}"
+        socket = "socket closed" if self.drop else "socket left open"
+        return f"let the session of {self.connection} expire, timeout {self.timeout_ms} ms, {socket}: {self.watches}"
 
 
 @dataclass(frozen=True, slots=True)

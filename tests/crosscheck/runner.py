@@ -7,7 +7,6 @@ right servers send is the same frame for frame.
 
 from __future__ import annotations
 
-import math
 import struct
 import time
 from collections import defaultdict, deque
@@ -16,7 +15,20 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corral.jute.ops import OpCode
 from tests.crosscheck.normaliser import Normaliser
-from tests.crosscheck.plan import AclEntry, Batch, Bytes, Call, Checkpoint, Credentials, Drop, Expire, Int, Open, Raw
+from tests.crosscheck.plan import (
+    SHORT_TIMEOUT_MS,
+    AclEntry,
+    Batch,
+    Bytes,
+    Call,
+    Checkpoint,
+    Credentials,
+    Drop,
+    Expire,
+    Int,
+    Open,
+    Raw,
+)
 from tests.crosscheck.plan import string as jute_string
 from tests.crosscheck.prepared import RECOVERED_SESSION_ID
 from tests.crosscheck.replies import (
@@ -53,11 +65,8 @@ QUOTA_PREFIXES: Final = (b"/q", b"/zookeeper/quota")
 REPLY_LIMIT_S: Final = 60.0
 """A reply that takes longer is written down as missing."""
 
-END_PINGS: Final = 5
-"""How long the server may take to close a connection. Pings are counted, because a stall uses up only one."""
-
-PING_INTERVAL_S: Final = 0.5
-"""How often the others are kept alive meanwhile."""
+END_LIMIT_S: Final = 30.0
+"""How long the server may take to close a connection."""
 
 EXPIRY_LIMIT_S: Final = 60.0
 
@@ -69,7 +78,7 @@ class RunFailedError(Exception):
 
 
 class StalledError(RunFailedError):
-    """The machine stood still for so long that a session may have expired outside the plan."""
+    """The machine stood still during the handshake that shortens a session, which expired before the response."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +128,6 @@ class _Client:
     name: str
     raw: RawConnection
     session: str
-    timeout_s: float = math.inf
     xid: int = 0
     pending: deque[_Pending] = field(default_factory=deque)
 
@@ -164,8 +172,6 @@ class Runner:
         self._sessions = {RECOVERED: _Session(RECOVERED_SESSION_ID, session_password(RECOVERED_SESSION_ID))}
         self._normaliser.name_session(RECOVERED_SESSION_ID, RECOVERED)
         self._frames: dict[str, list[Frame]] = defaultdict(list)
-        self._first_expiry_s = math.inf
-        """The earliest time at which a server may end the session of an open connection."""
 
     def run(self, steps: Iterable[tuple[int, Step]]) -> Transcript:
         """Carry out the numbered steps."""
@@ -221,11 +227,20 @@ class Runner:
     # Steps
 
     def _open(self, step: Open) -> None:
+        client = self._shake_hands(step)
+        if client is None:
+            return
+        replaced = self._clients.pop(step.connection, None)
+        if replaced is not None:
+            replaced.raw.close()
+        self._clients[step.connection] = client
+        self._drain(client)
+
+    def _shake_hands(self, step: Open) -> _Client | None:
         session = self._sessions.get(step.session)
         if session is None and step.credentials not in (Credentials.NEW, Credentials.UNKNOWN_ID):
             self._note(step.connection, "skipped", "the session was never opened")
-            return
-        began_s = time.monotonic()
+            return None
         raw = RawConnection(self._address)
         request = self._connect_request(step, session)
         client = _Client(step.connection, raw, step.session)
@@ -234,13 +249,13 @@ class Runner:
         if payload is None:
             self._note(step.connection, "handshake", "closed without a response" if raw.closed else "no response")
             raw.close()
-            return
+            return None
         try:
             response = decode_handshake(payload)
         except UndecodableError:
             self._note(step.connection, "handshake", f"undecodable response {payload.hex()}")
             raw.close()
-            return
+            return None
         if response.session_id and step.credentials is Credentials.NEW:
             self._sessions[step.session] = _Session(response.session_id, response.password or b"")
             self._normaliser.name_session(response.session_id, step.session)
@@ -255,14 +270,8 @@ class Runner:
         self._frames[step.connection].append(Frame("handshake", "handshake", content))
         if response.timeout_ms <= 0:
             self._wait_for_end(client)
-            return
-        client.timeout_s = response.timeout_ms / 1000
-        self._first_expiry_s = min(self._first_expiry_s, began_s + client.timeout_s)
-        replaced = self._clients.pop(step.connection, None)
-        if replaced is not None:
-            replaced.raw.close()
-        self._clients[step.connection] = client
-        self._drain(client)
+            return None
+        return client
 
     def _connect_request(self, step: Open, session: _Session | None) -> bytes:
         session_id, password = (session.id, session.password) if session is not None else (0, bytes(16))
@@ -302,9 +311,16 @@ class Runner:
         if client is None:
             self._note(step.connection, "skipped", "not connected")
             return
+        client.raw.close()
+        before, began_s = self._memory.zxid, time.monotonic()
+        shortening = Open(step.connection, client.session, Credentials.RIGHT, step.timeout_ms, calls=(step.watches,))
+        client = self._shake_hands(shortening)
+        if client is None:
+            if time.monotonic() - began_s >= SHORT_TIMEOUT_MS / 1000:
+                raise StalledError("a short session has ended during its handshake")
+            return
         if step.drop:
             client.raw.close()
-        before = self._memory.zxid
         deadline = time.monotonic() + EXPIRY_LIMIT_S
         while self._memory.zxid == before and time.monotonic() < deadline:
             time.sleep(0.05)
@@ -360,7 +376,6 @@ class Runner:
 
     def _settle(self) -> None:
         """Ping every connection and read each up to the reply: nothing of this step is left in flight."""
-        began_s = time.monotonic()
         for client in self._clients.values():
             client.pending.append(_Pending(-2, OpCode.PING, None))
             client.raw.send([frame(struct.pack(">ii", -2, OpCode.PING))])
@@ -368,9 +383,6 @@ class Runner:
             self._drain(client)
         if MONITOR not in self._clients:
             raise RunFailedError(f"the monitor's connection was closed: {self._frames.get(MONITOR)}")
-        if time.monotonic() >= self._first_expiry_s:
-            raise StalledError("a session was not pinged within its timeout")
-        self._first_expiry_s = began_s + min(client.timeout_s for client in self._clients.values())
 
     def _drain(self, client: _Client) -> None:
         """Read until every request is answered; what is not is written down."""
@@ -390,12 +402,7 @@ class Runner:
 
     def _wait_for_end(self, client: _Client, *, rest_matters: bool = True) -> None:
         self._clients.pop(client.name, None)
-        left = client.raw.wait_for_end(time.monotonic() + PING_INTERVAL_S)
-        for _ in range(END_PINGS):
-            if client.raw.closed:
-                break
-            self._settle()
-            left = client.raw.wait_for_end(time.monotonic() + PING_INTERVAL_S)
+        left = client.raw.wait_for_end(time.monotonic() + END_LIMIT_S)
         self._note(client.name, "end", "closed by the server" if client.raw.closed else "left open")
         if left and rest_matters:
             self._note(client.name, "bytes before the end", left.hex())

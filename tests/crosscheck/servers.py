@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Final
 
+from tests.crosscheck.plan import SHORT_TIMEOUT_MS
 from tests.crosscheck.prepared import prepare
 from tests.crosscheck.runner import SUPER_DIGEST, RunFailedError
 from tests.support.interop.peers import SERVERS
@@ -25,8 +26,9 @@ NEVER_MS: Final = 86_400_000
 
 COMMON_CONFIG: Final[dict[str, str | int]] = {
     "tickTime": 500,
-    "minSessionTimeout": 4000,
+    "minSessionTimeout": SHORT_TIMEOUT_MS,
     "maxSessionTimeout": 600_000,
+    "nio.sessionlessCnxnTimeout": 600_000,
     "maxClientCnxns": 0,
     "DigestAuthenticationProvider.superDigest": SUPER_DIGEST,
 }

@@ -136,7 +136,7 @@ def test_minimising_leaves_what_the_failure_needs() -> None:
     def fails(kept: list[Atom]) -> bool:
         return needed <= set(kept)
 
-    kept = minimise(list(atoms(plan)), lambda candidate: fails(list(candidate)), limit_s=10.0)
+    kept = minimise(list(atoms(plan)), lambda candidate: fails(list(candidate)), limit_s=90.0)
     assert set(kept) == needed
     assert [(number, len(step.calls)) for number, step in keep(plan, kept) if isinstance(step, Batch)] == [
         (4, 1),

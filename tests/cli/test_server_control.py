@@ -24,6 +24,7 @@ from corral.ops.processes.server_status import ask_status
 from corral.system.net.address import Address
 from corral.system.net.four_letter_words import send_word
 from tests.support.interop.peers import free_port
+from tests.support.waiting import wait_until
 
 ANSWERING = """
 import socket, sys
@@ -258,9 +259,7 @@ def test_server_of_apache_is_left_alone(make: Make, capsys: pytest.CaptureFixtur
     name = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
     process = os.posix_spawn(sys.executable, (sys.executable, "-c", SILENT, name), os.environ)
     program.pid_file.path.write_text(str(process))
-    deadline = time.monotonic() + 10
-    while program.pid_file.apache_server() is None and time.monotonic() < deadline:
-        time.sleep(0.01)  # a new process has no command line for a moment
+    wait_until(program.pid_file.apache_server, "the new process has its command line")
     assert start_program(program) == 1
     assert f"already running as process {process}, a server of Apache's." in capsys.readouterr().out
     assert stop_program(program.pid_file) == 1

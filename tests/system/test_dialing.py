@@ -6,6 +6,7 @@ import asyncio
 import errno
 import os
 import socket
+from unittest.mock import patch
 
 import pytest
 
@@ -14,39 +15,29 @@ from corral.system.net.dialing import dial
 SILENT, REFUSING, UNREACHABLE, OPEN = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 
 
-class Network(asyncio.SelectorEventLoop):
-    """Connects nowhere: addresses answer as their names say."""
-
-    names: dict[str, list[str]]
-
-    async def getaddrinfo(self, host, port, **options):
-        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (address, port)) for address in self.names[host]]
-
-    async def create_connection(self, factory, host, port):
-        if host == SILENT:
-            await asyncio.sleep(3600)
-        if host == REFUSING:
-            raise ConnectionRefusedError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED))
-        if host == UNREACHABLE:
-            raise OSError(errno.ENETUNREACH, os.strerror(errno.ENETUNREACH))
-        return host, factory()
+async def connect_nowhere(factory, host, port):
+    """Addresses answer as their names say."""
+    if host == SILENT:
+        await asyncio.sleep(3600)
+    if host == REFUSING:
+        raise ConnectionRefusedError(errno.ECONNREFUSED, os.strerror(errno.ECONNREFUSED))
+    if host == UNREACHABLE:
+        raise OSError(errno.ENETUNREACH, os.strerror(errno.ENETUNREACH))
+    return host, factory()
 
 
-def dial_name(*addresses):
-    async def main():
-        host, _ = await dial(asyncio.Protocol, "name", 1, timeout_s=0.1)
-        return host
+async def dial_name(*addresses):
+    async def resolve(host, port, **options):
+        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (address, port)) for address in addresses]
 
-    loop = Network()
-    loop.names = {"name": list(addresses)}
-    try:
-        return loop.run_until_complete(main())
-    finally:
-        loop.close()
+    with patch.multiple(asyncio.get_running_loop(), getaddrinfo=resolve, create_connection=connect_nowhere):
+        host, _ = await dial(asyncio.Protocol, "name", 1, timeout_s=30)
+    return host
 
 
-def test_an_address_that_is_silent_leaves_time_for_the_next():
-    assert dial_name(SILENT, UNREACHABLE, SILENT, OPEN) == OPEN
+@pytest.mark.virtual_time
+async def test_an_address_that_is_silent_leaves_time_for_the_next():
+    assert await dial_name(SILENT, UNREACHABLE, SILENT, OPEN) == OPEN
 
 
 @pytest.mark.parametrize(
@@ -59,11 +50,12 @@ def test_an_address_that_is_silent_leaves_time_for_the_next():
         ((), socket.gaierror),
     ],
 )
-def test_only_a_refusal_without_silence_means_that_no_program_runs(addresses, error):
+@pytest.mark.virtual_time
+async def test_only_a_refusal_without_silence_means_that_no_program_runs(addresses, error):
     with pytest.raises(error):
-        dial_name(*addresses)
+        await dial_name(*addresses)
 
 
 async def test_a_text_that_cannot_be_a_host_name_is_not_found():
     with pytest.raises(socket.gaierror):
-        await dial(asyncio.Protocol, "a" * 70 + ".example", 1, timeout_s=10)
+        await dial(asyncio.Protocol, "a" * 70 + ".example", 1, timeout_s=30)

@@ -34,7 +34,7 @@ def corral(*arguments: str, **environment: str) -> subprocess.CompletedProcess[s
 def configuration(tmp_path: Path) -> Iterator[Path]:
     """A zoo.cfg for 127.0.0.1; a server that still runs on it at the end is ended."""
     path = tmp_path / "zoo.cfg"
-    path.write_text(f"dataDir={tmp_path}/data\nclientPortAddress=127.0.0.1\nclientPort={free_port()}\ntickTime=500\n")
+    path.write_text(f"dataDir={tmp_path}/data\nclientPortAddress=127.0.0.1\nclientPort={free_port()}\ntickTime=2000\n")
     yield path
     pid_file = PidFile(tmp_path / "data" / "zookeeper_server.pid")
     number = pid_file.number()

@@ -122,7 +122,7 @@ def test_kinds_of_znodes(address: str) -> None:
         assert await zk.create("/dir/", sequential=True) == "/dir/0000000002"
         assert await zk.create("/dir/es-", sequential=True, ephemeral=True) == "/dir/es-0000000003"
         assert (await zk.create("/dir/c", container=True)).stat.kind is OwnerKind.PERSISTENT
-        assert (await zk.create("/dir/t", ttl=12.5)).stat.kind is OwnerKind.PERSISTENT
+        assert (await zk.create("/dir/t", ttl=120.5)).stat.kind is OwnerKind.PERSISTENT
         assert await zk.create("/dir/ts-", ttl=60, sequential=True) == "/dir/ts-0000000006"
         assert await zk.create("/deep/er/yet", b"x", parents=True, ephemeral=True) == "/deep/er/yet"
         assert sorted(await zk.get_ephemerals()) == ["/deep/er/yet", "/dir/e", "/dir/es-0000000003"]
@@ -282,7 +282,7 @@ def test_transactions(address: str) -> None:
             t.create("/a/s-", sequential=True)
             t.create("/a/e", ephemeral=True)
             t.create("/a/c", container=True)
-            t.create("/a/t", ttl=5)
+            t.create("/a/t", ttl=500)
             t.delete("/a/e")
             assert len(t) == 7
         check, changed, sequential, ephemeral, container, ttl, deleted = t.results

@@ -125,10 +125,16 @@ def test_kinds_of_znodes(chroot: str) -> None:
         gone = [asyncio.Event(), asyncio.Event()]
         await zk.create("/c", container=True)
         await zk.create("/c/child")
-        await zk.create("/t", ttl=3)
+        async with zk.transaction() as both:
+            both.create("/t", ttl=0.5)
+            both.create("/t/child")
         for path, event in zip(("/c", "/t"), gone, strict=True):
             await zk.exists(path, watch=lambda _, event=event: event.set())  # type: ignore[misc]
         await zk.delete("/c/child")
+        await zk.delete("/t/child")
+        await zk.create("/alone", ttl=0.5)
+        while await zk.exists("/alone"):
+            await asyncio.sleep(0.05)
         await asyncio.gather(*[event.wait() for event in gone])
         assert await zk.exists("/t") is None
 

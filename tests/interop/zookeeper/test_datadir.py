@@ -17,7 +17,7 @@ from tests.support.interop.kazoo_clients import (
     ClientFactory,
     Session,
     create_container,
-    create_with_ttl,
+    create_parent_with_ttl,
     open_session,
 )
 from tests.support.interop.peers import SERVERS, Server, apaches_tool, free_port
@@ -209,8 +209,7 @@ def test_containers_and_ttl_znodes_stay_what_they_are(relay: Relay, kinds: list[
         client = relay.client()
         create_container(client, "/container")
         client.create("/container/child", b"")
-        create_with_ttl(client, "/ttl", 3000)
-        client.create("/ttl/child", b"")
+        create_parent_with_ttl(client, "/ttl", 500)
         client.create("/plain", b"")
         client.create("/plain/child", b"")
         leave(first, client, how="stop")

@@ -25,7 +25,13 @@ from kazoo.exceptions import (
 from kazoo.protocol.states import EventType
 from kazoo.security import ACL, CREATOR_ALL_ACL, OPEN_ACL_UNSAFE, READ_ACL_UNSAFE, Id, Permissions, make_digest_acl
 
-from tests.support.interop.kazoo_clients import ClientFactory, Events, create_container, create_with_ttl
+from tests.support.interop.kazoo_clients import (
+    ClientFactory,
+    Events,
+    create_container,
+    create_parent_with_ttl,
+    create_with_ttl,
+)
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -177,11 +183,10 @@ class TestNodeKinds:
         assert client.exists(f"{root}/unused") is not None
 
     def test_ttl_znode_goes_when_it_is_old_and_childless(self, client: KazooClient, root: str) -> None:
-        create_with_ttl(client, f"{root}/short", 3000)
-        create_with_ttl(client, f"{root}/parent", 3000)
         create_with_ttl(client, f"{root}/long", 3_600_000)
-        client.create(f"{root}/parent/child", b"")
-        assert client.exists(f"{root}/short").ephemeralOwner == 0
+        create_parent_with_ttl(client, f"{root}/parent", 500)
+        create_with_ttl(client, f"{root}/short", 500)
+        assert client.exists(f"{root}/long").ephemeralOwner == 0
         wait_until(lambda: client.exists(f"{root}/short") is None, "the TTL znode is reaped")
         assert client.exists(f"{root}/parent") is not None
         client.delete(f"{root}/parent/child")

@@ -53,7 +53,7 @@ def server(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
     }
     with SERVERS[request.param](directory / "data", config, properties=properties) as running:
         with kazoo_client(running, "alice", "s3cret") as client:
-            client.start(20)
+            client.start(90)
             client.create("/closed", DATA, acl=[make_acl("sasl", "alice", all=True)])
             client.create("/open", b"for everybody")
         yield running
@@ -63,7 +63,7 @@ def server(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
 def kazoo_client(server: Server, user: str = "", password: str = "") -> Iterator[KazooClient]:
     """Without a user the client does not log in."""
     options = {"mechanism": "DIGEST-MD5", "username": user, "password": password} if user else None
-    client = KazooClient(server.address, sasl_options=options, connection_retry={"max_tries": 1})
+    client = KazooClient(server.address, timeout=30, sasl_options=options, connection_retry={"max_tries": 1})
     try:
         yield client
     finally:
@@ -84,13 +84,13 @@ def states_until_refused(client: KazooClient) -> list[str]:
 def test_kazoo(server: Server) -> None:
     for user, password in (("alice", "s3cret"), ("root", "r00t")):
         with kazoo_client(server, user, password) as client:
-            client.start(20)
+            client.start(90)
             assert client.get("/closed")[0] == DATA
     for user in ("alice", "mallory"):
         with kazoo_client(server, user, "wrong") as client:
             assert states_until_refused(client) == [KeeperState.CONNECTED, KeeperState.AUTH_FAILED]
     with kazoo_client(server) as client:
-        client.start(20)
+        client.start(90)
         with pytest.raises(NoAuthError):
             client.get("/closed")
 

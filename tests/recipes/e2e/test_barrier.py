@@ -138,7 +138,7 @@ async def test_wrong_use_is_refused(zookeeper: Address) -> None:
 @pytest.mark.real_time
 async def test_kazoo_meets_at_the_same_barriers(zookeeper: Address) -> None:
     kazoo = KazooClient(zookeeper, timeout=30)
-    kazoo.start()
+    kazoo.start(90)
 
     async def main() -> None:
         async with connect(zookeeper) as zk:

@@ -91,7 +91,7 @@ async def test_bad_values_are_refused_before_anything_is_done(zookeeper: Address
 @pytest.mark.real_time
 async def test_the_layouts_of_peers(zookeeper: Address) -> None:
     kazoo = KazooClient(zookeeper, timeout=30)
-    kazoo.start()
+    kazoo.start(90)
 
     def count_by_kazoo() -> None:
         counter = kazoo.Counter("/decimal")

@@ -249,7 +249,7 @@ async def test_the_item_of_a_taker_that_dies_wakes_another_one(zookeeper: Addres
 @pytest.mark.real_time
 async def test_kazoo_puts_and_takes_in_the_same_queues(zookeeper: Address) -> None:
     kazoo = KazooClient(zookeeper, timeout=30)
-    kazoo.start()
+    kazoo.start(90)
 
     async def main() -> None:
         async with connect(zookeeper) as zk:

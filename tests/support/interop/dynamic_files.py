@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from tests.support.interop.peers import PROBE_LIMIT_S, ApacheServer, four_letter_word
+from tests.support.interop.peers import ApacheServer, mode_at
 from tests.support.quorum.dynamic_files import WrittenMembers
 
 PATIENCE_S = 200
@@ -56,11 +56,7 @@ class BothKinds(WrittenMembers):
                 self.apaches.pop(sid).kill()
 
     async def mode(self, sid: int) -> str:
-        try:
-            answer = await asyncio.to_thread(four_letter_word, self.ports[sid], "srvr", PROBE_LIMIT_S)
-        except OSError:
-            return "down"
-        return next((line.removeprefix("Mode: ") for line in answer.splitlines() if line.startswith("Mode: ")), "down")
+        return await asyncio.to_thread(mode_at, self.ports[sid])
 
     async def follower(self) -> int:
         """One that follows."""

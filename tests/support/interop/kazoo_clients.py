@@ -10,8 +10,17 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from kazoo.client import KazooClient
-from kazoo.protocol.serialization import Connect, int_struct, read_string, write_buffer, write_string
+from kazoo.protocol.serialization import (
+    Connect,
+    Create,
+    Transaction,
+    int_struct,
+    read_string,
+    write_buffer,
+    write_string,
+)
 from kazoo.retry import KazooRetry
+from kazoo.security import OPEN_ACL_UNSAFE
 
 from tests.support.waiting import SHORTEST_S
 
@@ -91,7 +100,21 @@ def create_with_ttl(client: KazooClient, path: str, ttl_ms: int, data: bytes | N
     _call(client, CreateExtended(path, data, ttl_ms))
 
 
-def _call(client: KazooClient, request: CreateExtended) -> None:
+class _UnreadTransaction(Transaction):
+    @classmethod
+    def deserialize(cls, _payload: bytes, _offset: int) -> list[object]:
+        """kazoo cannot decode the result for a TTL znode."""
+        return []
+
+
+def create_parent_with_ttl(client: KazooClient, path: str, ttl_ms: int) -> None:
+    """Creates a TTL znode and its ``child`` in one transaction, so that it cannot be reaped in between."""
+    child = Create(f"{path}/child", b"", OPEN_ACL_UNSAFE, 0)
+    _call(client, _UnreadTransaction([CreateExtended(path, b"", ttl_ms), child]))
+    assert client.exists(child.path)
+
+
+def _call(client: KazooClient, request: CreateExtended | Transaction) -> None:
     result = client.handler.async_result()
     client._call(request, result)
     result.get(timeout=WAIT_LIMIT_S)

@@ -14,6 +14,7 @@ import time
 import traceback
 from abc import ABC, abstractmethod
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Self
 
 from kazoo import exceptions as kazoo_errors
@@ -453,8 +454,9 @@ class Load:
                 LOCKS,
                 *(f"{WORK}/{kind}-{x}" for kind in ("kazoo", "corral", "java") for x in "ab"),
             ):
-                zk.ensure(parent)
-            zk.create(COUNTER, b"0")
+                zk.persist(partial(zk.ensure, parent))
+            with suppress(NodeExistsError):
+                zk.persist(partial(zk.create, COUNTER, b"0"))
         try:
             for make, locks in ((KazooService, ("kazoo", "kazoo")), (CorralService, ("kazoo", "curator"))):
                 service = make(self._address, self._session_s, self.journal)

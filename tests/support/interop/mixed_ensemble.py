@@ -9,7 +9,7 @@ from pathlib import Path
 
 import corral
 from corral.client import Client
-from tests.support.interop.peers import PROBE_LIMIT_S, Apache38Server, ApacheServer, four_letter_word
+from tests.support.interop.peers import Apache38Server, ApacheServer, mode_at
 from tests.support.quorum.members import Members
 
 PATIENCE_S = 280
@@ -59,11 +59,7 @@ class Mixed(Members):
         return sorted([*self.peers, *self.apaches])
 
     async def mode(self, sid: int) -> str:
-        try:
-            answer = await asyncio.to_thread(four_letter_word, self.ports[sid], "srvr", PROBE_LIMIT_S)
-        except OSError:
-            return "down"
-        return next((line.removeprefix("Mode: ") for line in answer.splitlines() if line.startswith("Mode: ")), "down")
+        return await asyncio.to_thread(mode_at, self.ports[sid])
 
     async def leader(self) -> int:
         while True:

@@ -115,6 +115,19 @@ def four_letter_word(port: int, word: str, timeout_s: float = ANSWER_LIMIT_S, ho
     return answer.decode("utf-8")
 
 
+def mode_at(port: int) -> str:
+    """The mode that ``srvr`` names, or ``down``. Silence counts only when it lasts, because hosts stall."""
+    for _ in range(round(ANSWER_LIMIT_S / PROBE_LIMIT_S)):
+        try:
+            lines = four_letter_word(port, "srvr", PROBE_LIMIT_S).splitlines()
+        except TimeoutError:
+            continue
+        except OSError:
+            break
+        return next((line.removeprefix("Mode: ") for line in lines if line.startswith("Mode: ")), "down")
+    return "down"
+
+
 class ServerStartError(Exception):
     """The child process ended or never answered; the message carries the end of its log."""
 
@@ -190,6 +203,7 @@ class Server(ABC):
             "tickTime": 500,
             "minSessionTimeout": 500,
             "maxSessionTimeout": 60000,
+            "nio.sessionlessCnxnTimeout": 30000,
             "admin.enableServer": "false",
             "4lw.commands.whitelist": "*",
             **self.config,

@@ -24,17 +24,15 @@ BACK_LIMIT_S: Final = 90.0
 """Until all members serve again, on a busy machine: reaching it is a failure."""
 LOOK_S: Final = 0.05
 ANSWER_LIMIT_S: Final = 1.0
-"""Of a member that may be paused or cut off."""
+"""Of a member that may be cut off. It is asked again."""
 SETTINGS: Final[Mapping[str, str | int]] = {
     "tickTime": 500,
-    "initLimit": 20,
-    "syncLimit": 6,
+    "initLimit": 60,
+    "syncLimit": 60,
     "maxClientCnxns": 0,
     "snapCount": 4000,
     "preAllocSize": 1024,
 }
-PURGING: Final[Mapping[str, str | int]] = {**SETTINGS, "autopurge.purgeInterval": "20s"}
-"""So that small disks suffice. Apache's servers know hours only."""
 
 
 class RealEnsemble:
@@ -46,7 +44,7 @@ class RealEnsemble:
         network: Loopback | Namespaces,
         *,
         kind: type[Server] = CorralServer,
-        settings: Mapping[str, str | int] = PURGING,
+        settings: Mapping[str, str | int] = SETTINGS,
         disk_mb: int = 0,
     ) -> None:
         self.network = network

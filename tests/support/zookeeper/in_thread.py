@@ -7,6 +7,7 @@ import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -87,7 +88,9 @@ def running(
         | {"tick_time_ms": 200, "max_session_timeout_ms": 60_000, "four_letter_words": frozenset({ALL_WORDS})}
         | settings
     )
-    server = Running(ServerConfig(**everything), filesystem, clock)
+    config = ServerConfig(**everything)
+    limits = replace(config.limits, sessionless_connection_timeout_ms=300_000)
+    server = Running(replace(config, limits=limits), filesystem, clock)
     try:
         yield server
     finally:

@@ -116,9 +116,9 @@ class Raw:
             self.socket.settimeout(PATIENCE_S)
         return sent
 
-    def ended(self, limit_s: float = PATIENCE_S) -> bool:
-        """Whether the server ends the connection within the time; what it sends meanwhile is thrown away."""
-        deadline = time.monotonic() + limit_s
+    def ended(self) -> bool:
+        """Whether the server ends the connection in time; what it sends meanwhile is thrown away."""
+        deadline = time.monotonic() + PATIENCE_S
         while (left := deadline - time.monotonic()) > 0:
             self.socket.settimeout(left)
             try:

@@ -28,8 +28,8 @@ def test_fixtures_give_servers(pytester: pytest.Pytester) -> None:
         ADDRESSES = []
 
         def use(hosts):
-            client = KazooClient(hosts)
-            client.start()
+            client = KazooClient(hosts, timeout=30)
+            client.start(90)
             assert client.get_children("/") == ["zookeeper"]
             client.create("/node", b"")
             client.stop()

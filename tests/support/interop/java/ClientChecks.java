@@ -216,9 +216,10 @@ public final class ClientChecks {
                 String root = client.root();
                 client.zk.create(root + "/c", EMPTY, Ids.OPEN_ACL_UNSAFE, CreateMode.CONTAINER);
                 client.create(root + "/c/child");
-                client.zk.create(root + "/t", EMPTY, Ids.OPEN_ACL_UNSAFE, CreateMode.PERSISTENT_WITH_TTL, null, 3000);
                 Events events = new Events();
                 client.zk.addWatch(root, events, AddWatchMode.PERSISTENT_RECURSIVE);
+                client.zk.create(root + "/t", EMPTY, Ids.OPEN_ACL_UNSAFE, CreateMode.PERSISTENT_WITH_TTL, null, 500);
+                Checks.equal(EventType.NodeCreated, events.next().getType());
                 client.zk.delete(root + "/c/child", -1);
                 Set<String> seen = new TreeSet<>();
                 while (!seen.containsAll(Set.of(root + "/c", root + "/t"))) {

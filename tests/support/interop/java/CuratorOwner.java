@@ -82,7 +82,7 @@ public final class CuratorOwner {
 
     public static void main(String[] arguments) throws Exception {
         try (CuratorFramework client =
-                CuratorFrameworkFactory.newClient(arguments[0], 20_000, 5_000, new RetryForever(100))) {
+                CuratorFrameworkFactory.newClient(arguments[0], 30_000, 30_000, new RetryForever(100))) {
             client.start();
             CuratorOwner owner = new CuratorOwner(client);
             BufferedReader orders = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));

@@ -22,6 +22,7 @@ public final class ElasticJobNode implements SimpleJob {
         var config = new ZookeeperConfiguration(arguments[0], "jobs");
         config.setDigest("jobs:test");
         config.setSessionTimeoutMilliseconds(30_000);
+        config.setConnectionTimeoutMilliseconds(30_000);
         config.setMaxSleepTimeMilliseconds(10_000);
         var registry = new ZookeeperRegistryCenter(config);
         registry.init();

@@ -34,7 +34,7 @@ public final class ReadOnlyChecks {
     public static void main(String[] arguments) throws Exception {
         LinkedBlockingQueue<WatchedEvent> session = new LinkedBlockingQueue<>();
         LinkedBlockingQueue<WatchedEvent> changes = new LinkedBlockingQueue<>();
-        ZooKeeper zk = new ZooKeeper(arguments[0], 5_000, session::add, true);
+        ZooKeeper zk = new ZooKeeper(arguments[0], 30_000, session::add, true);
         Checks checks = new Checks();
         checks.check("reads", () -> {
             WatchedEvent first = session.poll(EVENT_LIMIT_MS, TimeUnit.MILLISECONDS);

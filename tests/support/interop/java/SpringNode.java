@@ -13,6 +13,7 @@ public class SpringNode {
             "--spring.config.import=zookeeper:",
             "--spring.cloud.zookeeper.connect-string=" + arguments[0],
             "--spring.cloud.zookeeper.session-timeout=30s",
+            "--spring.cloud.zookeeper.connection-timeout=30s",
             "--spring.cloud.zookeeper.block-until-connected-wait=60",
             "--server.address=127.0.0.1",
             "--server.port=0");

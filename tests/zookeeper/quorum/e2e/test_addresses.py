@@ -82,7 +82,7 @@ class DeafAtFirstAddress(Members):
             }
             config = from_properties(properties)
             quorum = replace(config.quorum, listens_at=self.heard_at(sid), multi_address_enabled=True)
-            peer = Peer(sid, self.ensemble, replace(config, quorum=quorum), init_limit=50, sync_limit=20)
+            peer = Peer(sid, self.ensemble, replace(config, quorum=quorum), init_limit=300, sync_limit=300)
             await peer.start()
             self.peers[sid] = peer
 

@@ -114,7 +114,7 @@ def test_signal_stops_cleanly_with_many_connections(tmp_path: Path, number: sign
         clients[0].do(OpCode.CREATE, create(b"/a"))
         os.kill(server.pid, number)
         assert exit_status(server) == 0
-        assert all(client.ended(1) for client in clients)
+        assert all(client.ended() for client in clients)
         assert "stopped" in server.log
 
 

@@ -50,7 +50,9 @@ JUTE_MAX_BUFFER: Final = 0xFFFFF
 @pytest.fixture(scope="module")
 def child(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CorralServer]:
     """A server of its own process, whose memory can be measured. Clients may misbehave, it must not mind."""
-    settings = {"maxClientCnxns": 0, "maxSessionTimeout": 300_000}
+    # No timeout ends a connection that a test expects the server to close.
+    timeouts = ("minSessionTimeout", "maxSessionTimeout", "nio.sessionlessCnxnTimeout")
+    settings = {"maxClientCnxns": 0, **dict.fromkeys(timeouts, 300_000)}
     with CorralServer(tmp_path_factory.mktemp("limits") / "data", settings) as server:
         yield server
         with Client(server.port) as client:
@@ -123,18 +125,13 @@ def test_connection_throttle(tmp_path: Path, caplog: pytest.LogCaptureFixture) -
 
 def test_connection_throttle_lets_in_again(tmp_path: Path) -> None:
     throttle = ConnectionThrottle(tokens=1, fill_time_ms=2000)
-
-    def is_let_in() -> bool:
-        try:
-            with Client(server.port) as late:
-                late.ping()
-        except ConnectionEndedError:
-            return False
-        return True
-
-    with running(tmp_path, connection_throttle=throttle) as server, Client(server.port):
-        assert not is_let_in()
-        wait_until(is_let_in, "there is room again")
+    clock = ManualClock()
+    with running(tmp_path, clock=clock, connection_throttle=throttle) as server, Client(server.port):
+        with pytest.raises(ConnectionEndedError):
+            Client(server.port)
+        clock.now_ms += 2001
+        with Client(server.port) as late:
+            late.ping()
 
 
 @pytest.mark.virtual_time
@@ -213,7 +210,7 @@ def test_garbage_as_the_first_words(child: CorralServer, garbage: bytes) -> None
         memory = Memory(child.pid)
         with contextlib.suppress(OSError):
             fool.send(garbage)
-        assert fool.ended(5)
+        assert fool.ended()
         other.ping()
         assert memory.peak_growth_bytes < 4 * MIB
 
@@ -227,7 +224,7 @@ def test_garbage_after_requests(child: CorralServer, garbage: bytes) -> None:
             fool.send(garbage)
         # What was asked before is answered.
         assert fool.reply().xid == xid
-        assert fool.ended(5)
+        assert fool.ended()
         other.ping()
         assert memory.peak_growth_bytes < 4 * MIB
 
@@ -254,7 +251,7 @@ def test_a_random_byte_changed_anywhere_harms_nobody_else(child: CorralServer) -
             with Raw(child.port) as fool:
                 fool.send(bytes(data))
                 fool.finish_sending()
-                assert fool.ended(10)
+                assert fool.ended()
         other.ping()
     assert "Traceback" not in child.log
 
@@ -275,7 +272,7 @@ def test_frame_of_just_the_longest_length(child: CorralServer, frame_bytes: int)
 def test_first_frame_is_short(child: CorralServer) -> None:
     with Raw(child.port) as fool:
         fool.send((FIRST_FRAME_MAX_BYTES + 1).to_bytes(4, "big"))
-        assert fool.ended(5)
+        assert fool.ended()
     with Raw(child.port) as odd:
         # A password may be of any length, it is simply wrong.
         padding = FIRST_FRAME_MAX_BYTES - len(ConnectRequest(0, 0, 5000, 77, b"").to_bytes())
@@ -355,7 +352,7 @@ def test_client_that_never_reads_its_watch_events_is_cut_off(child: CorralServer
         logged = len(child.log.splitlines())
         for _ in range(400):
             other.do(OpCode.SET_DATA, set_data(name, b""))
-        assert deaf.ended(5)
+        assert deaf.ended()
         print(f"400 unread events of 0.5 MB: {memory.peak_growth_bytes / MIB:.1f} MiB")
         assert memory.peak_growth_bytes < 200 * MIB
         said = child.log.splitlines()[logged:]
@@ -669,7 +666,7 @@ def test_large_requests_are_limited_together(tmp_path: Path, caplog: pytest.LogC
         wait_until(lambda: monitored(server.port)["outstanding_requests"] == "3", "they are in process")
         # It is refused as soon as its length is known.
         too_large.send(struct.pack(">i", 20_000))
-        assert too_large.ended(5)
+        assert too_large.ended()
         small.submit(OpCode.SET_DATA, set_data(b"/a", b"s" * 900))
         assert count(server, "large_requests_rejected") == 1
         disk.answers.set()

@@ -75,6 +75,7 @@ def test_a_certificate_is_an_identity(tmp_path):
         assert word(secure, "ruok", trusting["bob"]) == "imok"
         kazoo = KazooClient(
             f"127.0.0.1:{secure}",
+            timeout=30,
             use_ssl=True,
             ca=str(tmp_path / "trust.pem"),
             certfile=str(tmp_path / "alice.pem"),

@@ -14,6 +14,7 @@ from corral.move.refresh.model import (
     Adopt,
     Deleted,
     Fail,
+    Log,
     Observed,
     Offsets,
     RunOptions,
@@ -83,3 +84,9 @@ def test_only_a_recent_refresh_tells_where_a_deleted_topic_ended(now_s, lost):
     observed = Observed(now_s, "old", {}, Plan({}, {}, {}), offsets=Offsets(deleted=Deleted({"t"}, {PARTITION: 5})))
     actions = decide(observed, after(READY, NEW))
     assert actions.index(StoreLosses([Loss(PARTITION, lost, LOST_TOPIC)])) < actions.index(StoreEnded({"t"}))
+
+
+def test_a_deleted_topic_without_a_known_loss_gets_a_warning():
+    observed = Observed(10, "old", {}, Plan({}, {}, {}), offsets=Offsets(deleted=Deleted({"t"}, {PARTITION: 9})))
+    actions = decide(observed, after(READY, NEW))
+    assert any(each.message.startswith("t was deleted") for each in actions if isinstance(each, Log))

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 ACCEPTED: Final = "accepted"
 BINDING: Final = "identity"
 COMPACTED: Final = "compacted"
+CREATING: Final = "creating"
 DOUBT: Final = "doubt"
 ENDED: Final = "ended"
 LOSS: Final = "loss"
@@ -145,7 +146,10 @@ def taken_topics(state: Entries) -> set[str]:
 
 def open_topics(state: Entries, move: str, patterns: Collection[str]) -> set[str]:
     """The topics that a move has begun, unless they were promoted, or a run has accounted for their deletion."""
-    return {topic for topic in _matching(begun_topics(state, move), patterns) if not state.get((ENDED, move, topic))}
+    # A run may be killed after it has created a topic, and before it stores the settings.
+    created = {topic for kind in (TIME_RULES, CREATING) for (topic,) in state_of(state, kind, move)}
+    topics = _matching(begun_topics(state, move) | created, patterns)
+    return {topic for topic in topics if not state.get((ENDED, move, topic))}
 
 
 def ended_topics(state: Entries, move: str, patterns: Collection[str]) -> set[str]:

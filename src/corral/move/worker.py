@@ -121,7 +121,7 @@ class Worker:
         # A broker takes the next batch also if the topic was created again, so no copier need have noticed that.
         await target.retry(lambda: self._drop_deleted(at_source=False))
         if shared is None or not await shared.has_workers():
-            await target.retry(performer.time_rules.restore)
+            await target.retry(performer.restore_time_rules)
         self._lost = describe_losses((await target.call(read_state)).entries, move, self._options.patterns)
 
     async def refresh(self) -> None:

@@ -1070,6 +1070,40 @@ def test_time_rules_return_to_copies_whose_originals_are_gone(brokers, monkeypat
     assert {topic: settings_of(target, topic)["message.timestamp.type"] for topic in expected} == expected
 
 
+@pytest.mark.parametrize("remaining", [None, "orphan-other", "orphan"])
+def test_time_rules_return_if_the_original_is_deleted_after_a_kill(brokers, monkeypatch, remaining):
+    source, target = brokers
+    source.create_topic("orphan", message_timestamp_type="LogAppendTime")
+    with monkeypatch.context() as patch:
+        patch.setattr(TimeRules, "restore", lambda *_: asyncio.sleep(0))
+        move(brokers, "orphan", "run", "--once")
+    wait_until(lambda: settings_of(target, "orphan")["message.timestamp.type"] == "CreateTime")
+    delete_topic(source, "orphan")
+    if remaining:
+        source.create_topic(remaining)
+    move(brokers, "orphan", "run", "--once", status=1)
+    wait_until(lambda: settings_of(target, "orphan")["message.timestamp.type"] == "LogAppendTime")
+
+
+@pytest.mark.parametrize("options", [(), ("--keep-offsets",)])
+def test_a_deleted_topic_is_lost_if_a_killed_run_has_only_created_its_copy(brokers, monkeypatch, options):
+    source, _ = brokers
+    for topic in ("early", "early-other"):
+        source.create_topic(topic)
+    write(source, "early", range(3))
+
+    async def die(*_):
+        raise CopyError("killed")
+
+    with monkeypatch.context() as patch:
+        patch.setattr("corral.move.refresh.performing.bind", die)
+        move(brokers, "early", "run", "--once", *options, status=1)
+    delete_topic(source, "early")
+    for arguments in (["verify"], ["run", "--once", *options]):
+        assert "early-0: the source deleted the topic" in move(brokers, "early", *arguments, status=1)
+    move(brokers, "early", "run", "--once", "--accept-losses")
+
+
 def test_a_suspended_time_rule_does_not_travel_back(brokers, monkeypatch):
     source, target = brokers
     source.create_topic("ruled", message_timestamp_type="LogAppendTime")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.move.checkpoints.topic import write_state
-from corral.move.state import ACCEPTED, COMPACTED, ENDED, PATTERN, PROMOTED, STARTS, WORKER
+from corral.move.state import ACCEPTED, COMPACTED, CREATING, ENDED, PATTERN, PROMOTED, STARTS, WORKER
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Mapping
@@ -44,6 +44,11 @@ async def write_starts(target: CopyClient, move: str, starts: Mapping[TopicParti
     for (topic, _), start in sorted(starts.items()):
         entries.setdefault((STARTS, move, topic), []).append(start)
     await write_state(target, entries)
+
+
+async def write_creating(target: CopyClient, move: str, topics: Iterable[str]) -> None:
+    """Store that a move is about to create these topics to keep offsets. For others, their time rules say that."""
+    await write_state(target, {(CREATING, move, topic): True for topic in sorted(topics)})
 
 
 async def write_ended(target: CopyClient, move: str, topics: Iterable[str], *, is_ended: bool = True) -> None:

@@ -17,10 +17,11 @@ from corral.kafka.copying.reading import read_state
 from corral.kafka.copying.topic_settings import NO_TIME_RULES, time_rules
 from corral.kafka.protocol.errors import ErrorCode
 from corral.move.checkpoints.topic import write_state
-from corral.move.state import Binding, binding_of, suspended_rules
+from corral.move.state import Binding, binding_of, ended_topics, suspended_rules
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
+    from collections.abc import Set as AbstractSet
 
     from corral.kafka.copying.client import CopyClient
     from corral.move.plan import Plan
@@ -77,16 +78,28 @@ class TimeRules:
         log.info("%s: suspended at the target until this run ends: %s", topic, ", ".join(rules))
         return True
 
-    async def restore(self) -> None:
-        """Put the rules in force again, except in topics that the target has deleted or replaced."""
+    async def restore(self, patterns: Collection[str], at_source: AbstractSet[str]) -> None:
+        """Put the rules in force again, except in topics that the target has deleted or replaced.
+
+        No run copies a topic again whose original is gone. So this also takes care of the matching topics that are not
+        ``at_source``, in which a killed run may have left the rules suspended.
+        """
         state, _ = await read_state(self._target)
-        held = self._held - self._forbidden
+        orphans = ended_topics(state, self._move, patterns) - at_source
+        held = (self._held | orphans) - self._forbidden
         suspended = {
             name: rules for name, rules in suspended_rules(state, self._move).items() if rules and name in held
         }
         identities = await read_identities(self._target, suspended)
         for name, rules in suspended.items():
             bound = (binding_of(state, self._move, name) or Binding()).target
-            if not bound.conflict(identities.get(name), self._target.address):
+            if bound.conflict(identities.get(name), self._target.address):
+                continue
+            try:
                 await change_settings(self._target, name, rules)
+            except ClientError as error:
+                if name in self._held or error.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+                    raise
+                log.warning("%s: without the ACL AlterConfigs, %s stays suspended", name, ", ".join(rules))
+            else:
                 await write_state(self._target, {(TIME_RULES, self._move, name): {}})

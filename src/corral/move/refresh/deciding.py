@@ -19,6 +19,7 @@ from corral.move.refresh.model import (
     FindLate,
     Log,
     PrepareTarget,
+    RestoreTimeRules,
     StoreEnded,
     StoreLosses,
     StorePatterns,
@@ -67,7 +68,8 @@ def decide(observed: Observed, state: RunState) -> list[Action]:
     deletions = _store_deleted(observed.entries, state, offsets.deleted, _watched_ends(observed, state))
     if state.options.once and not plan.topics:
         # Only a stored loss can be accepted.
-        return [*actions, *deletions, Fail(CopyError(f"no topic of {observed.source_address} matches"))]
+        actions += [*deletions, RestoreTimeRules()]
+        return [*actions, Fail(CopyError(f"no topic of {observed.source_address} matches"))]
 
     state = replace(
         state,
@@ -218,7 +220,11 @@ def _store_deleted(
     if deleted is None:
         return []
     losses = lost_with(deleted.topics, positions_of(entries, state.options.name, deleted.checkpoints), ends)
-    return [StoreLosses(losses), StoreEnded(deleted.topics), *_log_losses(losses)]
+    warnings = [
+        Log(WARNING, f"{topic} was deleted at the source. It is copied up to the end that this run saw last")
+        for topic in sorted(deleted.topics - {loss.partition.topic for loss in losses})
+    ]
+    return [StoreLosses(losses), StoreEnded(deleted.topics), *_log_losses(losses), *warnings]
 
 
 def _store_fates(observed: Observed, state: RunState) -> Iterator[Action]:

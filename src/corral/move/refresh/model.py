@@ -153,6 +153,10 @@ class PrepareTarget(NamedTuple):
     plan: Plan
 
 
+class RestoreTimeRules(NamedTuple):
+    """Put the suspended timestamp rules in force again."""
+
+
 class FindLate(NamedTuple):
     """Search these offsets of promoted topics for records that the target lacks."""
 
@@ -169,5 +173,6 @@ Action: TypeAlias = (
     | StorePatterns
     | StoreEnded
     | PrepareTarget
+    | RestoreTimeRules
     | FindLate
 )

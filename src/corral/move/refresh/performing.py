@@ -10,7 +10,14 @@ from corral.kafka.copying.errors import CopyError
 from corral.kafka.copying.reading import find_uncopied
 from corral.kafka.protocol.errors import ErrorCode
 from corral.move.checkpoints.bindings import bind
-from corral.move.checkpoints.reports import withdraw_losses, write_ended, write_losses, write_patterns, write_starts
+from corral.move.checkpoints.reports import (
+    withdraw_losses,
+    write_creating,
+    write_ended,
+    write_losses,
+    write_patterns,
+    write_starts,
+)
 from corral.move.checkpoints.topic import copied_until_of, fetch_progress, slot_of
 from corral.move.copy.loop_prevention import LoopPrevention
 from corral.move.copy.time_rules import TimeRules
@@ -22,6 +29,7 @@ from corral.move.refresh.model import (
     FindLate,
     Log,
     PrepareTarget,
+    RestoreTimeRules,
     StoreEnded,
     StoreLosses,
     StorePatterns,
@@ -88,15 +96,24 @@ class Performer:
                     await write_ended(target, move, action.topics, is_ended=action.is_ended)
                 case PrepareTarget():
                     await self._prepare_target(action.plan)
+                case RestoreTimeRules():
+                    await self.restore_time_rules()
                 case FindLate():
                     await self._find_late(action.ends)
                 case _:
                     assert_never(action)
 
+    async def restore_time_rules(self) -> None:
+        """For the end of a run. Raises ClientError, CopyError."""
+        state = self.state
+        await self.time_rules.restore(state.options.patterns, state.topics.keys() - state.conflicts.keys())
+
     async def _prepare_target(self, plan: Plan) -> None:
         target, keeps_offsets = self._target, self.state.options.keeps_offsets
-        if not keeps_offsets:
+        if keeps_offsets:
             # A topic that keeps offsets stores batches as they come, whatever its rules.
+            await write_creating(target, self._move, plan.new)
+        else:
             await self.time_rules.claim(plan.new)
         try:
             await prepare_target(target, plan, keeps_offsets=keeps_offsets)

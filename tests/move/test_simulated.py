@@ -23,6 +23,7 @@ from corral.simulation.move.run import draw_scenario, simulate
 
 MOVE = Scenario()
 CALM = Scenario(faults=False, rounds=3)
+DELETION = Scenario(rounds=0, deletions=2)
 BACKUP = Scenario(is_backup=True, rounds=4)
 
 
@@ -76,6 +77,18 @@ def the_core_forgets_added_partitions(patch):
 
 def losses_are_not_stored(patch):
     patch.setattr(copier, "write_losses", nothing)
+
+
+def a_deleted_topic_is_no_loss(patch):
+    patch.setattr(deciding, "lost_with", lambda *_: [])
+
+
+def a_run_with_an_end_drops_a_deleted_topic_silently(patch):
+    patch.setattr(worker, "decide_deletions", lambda *arguments: deciding.decide_deletions(*arguments)[-1:])
+
+
+def time_rules_of_a_deleted_topic_stay_suspended(patch):
+    patch.setattr(time_rules, "ended_topics", lambda *_: set())
 
 
 def aborted_records_are_copied(patch):
@@ -136,6 +149,9 @@ def backups_overwrite_each_other(patch):
         (restore_keeps_the_numbers, BACKUP, "Group"),
         slow(the_core_forgets_added_partitions, replace(CALM, rounds=8), "Accounted"),
         slow(losses_are_not_stored, replace(MOVE, topics=(TRIMMED,)), "Accounted"),
+        slow(a_deleted_topic_is_no_loss, DELETION, "Accounted"),
+        soak(a_run_with_an_end_drops_a_deleted_topic_silently, DELETION, "Accounted"),
+        soak(time_rules_of_a_deleted_topic_stay_suspended, DELETION, "Faithful"),
         slow(aborted_records_are_copied, CALM, "Faithful"),
         slow(time_rules_stay_suspended, replace(CALM, topics=(STAMPED,)), "Faithful"),
         slow(copiers_are_not_recognized, replace(CALM, moves_back=True), "Once"),

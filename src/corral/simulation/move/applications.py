@@ -79,9 +79,9 @@ class Applications:
 
         return await self.client.retry(attempt)
 
-    async def create(self, topic: str) -> None:
-        """Create a topic with one partition and some records."""
-        new = {topic: NewTopic(1, self._replicas, SETTINGS[topic])}
+    async def create(self, topic: str, *, like: str | None = None) -> None:
+        """Create a topic with one partition and some records. ``like`` names another one whose settings it gets."""
+        new = {topic: NewTopic(1, self._replicas, SETTINGS[like or topic])}
         await self._insist(lambda: create_topics(self.client, new), ErrorCode.TOPIC_ALREADY_EXISTS)
         self.partitions.append(TopicPartition(topic, 0))
         await self.write(self.partitions[-1:])

@@ -40,8 +40,10 @@ class Scenario:
     brokers: int = 1
     """Of each cluster."""
     rounds: int = 8
-    """How often the applications write while a tool runs."""
+    """How often the applications write while a tool runs. With 0, a move has only its ``deletions``."""
     faults: bool = True
+    deletions: int = 0
+    """How many short moves follow the main one. In each, the source deletes a topic for good."""
 
 
 class Clusters:

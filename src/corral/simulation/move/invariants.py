@@ -51,10 +51,10 @@ def number_of(record: Record) -> int:
     return int(record.headers[0][1] or b"")
 
 
-def named_offsets(partition: TopicPartition, messages: Iterable[str]) -> set[int]:
-    """The offsets that a user reads as missing in a command's messages."""
-    matches = (re.match(rf"{partition}: .*offsets (\d+) to (\d+)", message) for message in messages)
-    return {offset for match in matches if match for offset in range(int(match[1]), int(match[2]) + 1)}
+def named_offsets(partition: TopicPartition, messages: Iterable[str], *, end: int = 0) -> set[int]:
+    """The offsets that a user reads as missing in a command's messages. ``end`` is where the log ended."""
+    matches = (re.match(rf"{partition}: .*offsets? (\d+) (?:to (\d+)|on)", message) for message in messages)
+    return {offset for match in matches if match for offset in range(int(match[1]), int(match[2] or end - 1) + 1)}
 
 
 def check_faithful(partition: TopicPartition, log: Sequence[Record], copy: Sequence[Record]) -> None:

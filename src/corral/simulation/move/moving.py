@@ -6,20 +6,20 @@ import asyncio
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.copying.errors import CopyError
 from corral.move.cutover import Cutover
 from corral.move.cutover_decisions import NotYetError
 from corral.move.promotion import promote_topics
 from corral.move.refresh.model import RunOptions
-from corral.move.worker import Worker
 from corral.simulation.move.applications import COMPACTED, EXPIRING, ORDERS, READ, REPLACED, TRIMMED
+from corral.simulation.move.deleting import Deletion
 from corral.simulation.move.invariants import Invariant, check_faithful, find_lacking, number_of, require
+from corral.simulation.move.runner import Runner
 from corral.simulation.move.story import Story
-from corral.simulation.move.terminal import RepeatError
 
 if TYPE_CHECKING:
     from corral.kafka.copying.client import CopyClient
     from corral.simulation.move.applications import Consumer
+    from corral.simulation.move.clusters import Clusters
 
 _MOVE: Final = "move"
 
@@ -27,12 +27,19 @@ _MOVE: Final = "move"
 class Move(Story):
     """See the module."""
 
-    _worker: Worker | None = None
-    _has_begun = False
-    _is_following = False
+    def __init__(self, world: Clusters) -> None:
+        super().__init__(world)
+        self._runner = Runner(self.terminal)
+        self._has_begun = False
 
     async def play(self) -> None:
         """See the base class."""
+        if self.scenario.rounds:
+            await self._move()
+        for number in range(self.scenario.deletions):
+            await Deletion(self, f"short{number}").play()
+
+    async def _move(self) -> None:
         old, scenario = self.old, self.scenario
         await self.fill()
         options = RunOptions(_MOVE, ["*"], refresh_s=2.0, keeps_offsets=scenario.keeps_offsets)
@@ -75,46 +82,27 @@ class Move(Story):
     async def _copy(self, options: RunOptions, *, back: bool) -> list[str]:
         """Follow while the applications work, then copy the rest. Returns the errors of the last run."""
         rng, source = self.rng, self.new if back else self.old
-        self._is_following = True
-        following = asyncio.create_task(self._run(options, back=back))
+        following = self._runner.follow(options, back=back)
         for _ in range(self.scenario.rounds):
             await asyncio.sleep(rng.expovariate(2))
             if rng.random() < 0.4:
                 self.terminal.plan_fault(120)
             await source.work()
             if not back:
-                self._has_begun |= self._worker is not None and self._worker.state.is_started
+                self._has_begun |= self._runner.worker is not None and self._runner.worker.state.is_started
                 await self.disturb(has_begun=self._has_begun)
             consumer = rng.choice(self.consumers)
             await consumer.consume(rng.randint(1, 6))
             if consumer.cluster is source and rng.random() < 0.15:
                 await self._cut_over(consumer, back=back)
         await source.end_transaction()
-        self._is_following = False
-        if self._worker is not None:
-            self._worker.stop()
+        self._runner.stop()
         await following
         return await self._run(replace(options, once=True), back=back)
 
     async def _run(self, options: RunOptions, *, back: bool) -> list[str]:
-        async def run(old: CopyClient, new: CopyClient) -> list[str]:
-            if not (options.once or self._is_following):
-                return []
-            source, target = (new, old) if back else (old, new)
-            worker = self._worker = Worker(source, target, options, "worker")
-            try:
-                await worker.run()
-            except CopyError as error:
-                if "has taken over" in str(error):
-                    raise RepeatError(error) from None
-                raise
-            if again := [message for message in worker.missing() if "run it again" in message]:
-                raise RepeatError(again[0])
-            return worker.missing()
-
-        title = f"move run{' --once' if options.once else ''}{', back' if back else ''}"
-        messages = await self.terminal.run(title, run, 1200)
-        for message in messages if options.once else ():
+        messages = await self._runner.run(options, back=back)
+        for message in messages:
             is_explained = message.startswith((TRIMMED, EXPIRING, "to go on without"))
             is_explained |= message.startswith(REPLACED) and bool(self.old.former_logs)
             require(is_explained, Invariant.NO_FALSE_ALARM, message)

@@ -56,6 +56,7 @@ def draw_scenario(seed: int, *, seconds: float = 15, faults: bool = True, broker
         brokers=brokers or rng.choice((1, 1, 1, 2, 3)),
         rounds=max(1, round(seconds / 2)),
         faults=faults,
+        deletions=rng.choice((0, 0, 2)),
     )
 
 

@@ -16,7 +16,7 @@ from corral.simulation.move.invariants import Invariant, check_faithful, find_la
 from corral.simulation.move.terminal import Terminal
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Mapping, Sequence
 
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.kafka.records.batch import Record
@@ -87,13 +87,17 @@ class Story(ABC):
             self.world.trace.counts["loss named"] += 1
             require(max(deleted) < (await self.old.offsets(partition)).first, Invariant.NO_FALSE_ALARM, str(messages))
         if not is_replaced:
-            await self._check_settings(topic)
+            await self.check_settings(topic, None, SETTINGS[topic])
         return copy
 
-    async def _check_settings(self, topic: str) -> None:
+    async def check_settings(
+        self, topic: str, original: Mapping[str, str | None] | None, keys: Collection[str]
+    ) -> None:
+        """Compare a copy's settings with the ``original`` ones, or else with those that the old cluster has now."""
+
         async def compare() -> None:
-            ours, theirs = await self.old.settings(topic), await self.new.settings(topic)
-            for key in (*SETTINGS[topic], "retention.ms"):
+            ours, theirs = original or await self.old.settings(topic), await self.new.settings(topic)
+            for key in (*keys, "retention.ms"):
                 if ours[key] != theirs[key]:
                     raise UnavailableError(f"{topic} has {key}={theirs[key]}, not {ours[key]}")
 

@@ -57,6 +57,12 @@ class Terminal:
         self._ended: asyncio.Future[Any] | None = None
         self._countdowns: list[int] = []
         """The steps until each planned fault, from the one before."""
+        self._steps = 0
+        self._awaited_steps: dict[int, asyncio.Future[None]] = {}
+
+    def after_steps(self, steps: int) -> asyncio.Future[None]:
+        """A future that is done when commands have taken this many more steps."""
+        return self._awaited_steps.setdefault(self._steps + steps, asyncio.get_running_loop().create_future())
 
     def plan_fault(self, within_steps: int) -> None:
         """Let a fault strike soon."""
@@ -119,6 +125,9 @@ class Terminal:
         self._world.trace.tell(self._host.name, what)
 
     def _stepped(self) -> None:
+        self._steps += 1
+        if awaited := self._awaited_steps.pop(self._steps, None):
+            awaited.set_result(None)
         if self._countdowns:
             self._countdowns[-1] -= 1
             if not self._countdowns[-1]:

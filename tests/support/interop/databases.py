@@ -18,6 +18,7 @@ import pymysql
 
 from corral.mysql.pymysql_internals import StrictTlsConnection
 from tests.support.interop.peers import DATABASES, LOOPBACK, START_LIMIT_S, STOP_LIMIT_S, free_port
+from tests.support.waiting import LIMIT_S
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -130,6 +131,7 @@ class Database:
             f"--log-{'replica' if self.kind in ('mysql-8.4', 'mysql-9') else 'slave'}-updates=ON",
             "--character-set-server=utf8mb4",
             "--max-allowed-packet=64M",
+            f"--connect-timeout={LIMIT_S}",
             *_QUICK,
         ]
         if self.is_mariadb:
@@ -182,7 +184,7 @@ class Database:
             place = {"unix_socket": str(self._run / "s")}
         settings = {"user": user, "password": password, "autocommit": True, "charset": "utf8mb4", **place, **options}
         # PyMySQL's own class reads all certificates of the machine for each connection, which takes 0.1 s.
-        return StrictTlsConnection(**settings)
+        return StrictTlsConnection(**{"connect_timeout": LIMIT_S} | settings)
 
     def run(self, *statements: str) -> Any:
         """Run statements. Returns the rows of the last one."""

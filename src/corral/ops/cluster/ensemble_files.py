@@ -13,6 +13,9 @@ if TYPE_CHECKING:
 
 CONFIGURATION: Final = "zoo.cfg"
 PORTS_PER_MEMBER: Final = 3
+_TICK_MS: Final = 2000
+_INIT_LIMIT_MS: Final = 20_000
+_SYNC_LIMIT_MS: Final = 10_000
 
 
 class Ports(NamedTuple):
@@ -54,9 +57,9 @@ def zoo_cfg(
         f"dataDir={escaped(data_dir)}",
         f"clientPort={port}",
         *([] if address is None else [f"clientPortAddress={address}"]),
-        "tickTime=2000",
-        "initLimit=10",
-        "syncLimit=5",
+        f"tickTime={_TICK_MS}",
+        f"initLimit={_INIT_LIMIT_MS // _TICK_MS}",
+        f"syncLimit={_SYNC_LIMIT_MS // _TICK_MS}",
     ]
     for sid, (host, ports) in enumerate(members, 1):
         role = "observer" if sid > voters else "participant"

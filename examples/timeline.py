@@ -1,4 +1,4 @@
-"""Visits of a shop, rolled up while they happen. Needs `corral broker` and `pip install '.[timeline]'`.
+"""Visits of a shop, rolled up while they happen. Needs `corral broker` and `pip install -e '.[timeline]'`.
 
 python examples/timeline.py 127.0.0.1:9092
 

@@ -87,7 +87,7 @@ class AvroReader:
                     yield data[start : stream.tell()], value
         except Exception as error:
             raise SchemaError(
-                f"the Avro file is truncated or cannot be read: {error or type(error).__name__}"
+                f"the Avro file is truncated or cannot be read: {str(error) or type(error).__name__}"
             ) from None
 
 

@@ -153,7 +153,7 @@ class Learning:
                     await self._become_served()
                 await self._stream.serve(self._take, self._sync_limit * self._tick_s)
             except (OSError, EOFError, JuteError) as error:
-                log.warning("server %d stops following %d: %s", self.me, self.leader, error or "no answer")
+                log.warning("server %d stops following %d: %s", self.me, self.leader, str(error) or "no answer")
         finally:
             # What is not on its way to the log yet must not get there in the next term (ZOOKEEPER-4712).
             self._is_over = True

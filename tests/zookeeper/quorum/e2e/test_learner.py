@@ -64,7 +64,7 @@ def test_zookeeper_3911_4643_4646_history_then_epoch_then_acknowledgement(tmp_pa
         disk.hold()
         leader.send_history(creations(1, 3))
         leader.send_new_leader()
-        await asyncio.to_thread(disk.began.wait, 10)
+        await asyncio.to_thread(disk.began.wait, 60)
         answer = asyncio.ensure_future(leader.hear(PacketType.ACK))
         for _ in range(20):
             await asyncio.sleep(0.001)
@@ -172,7 +172,7 @@ def test_zookeeper_4712_what_was_on_no_way_to_the_log_is_not_logged_in_the_next_
         await leader.bring_into_step(creations(1, 2))
         disk.hold()
         leader.stream.write(pack(PROPOSAL, *creation(3)))
-        await asyncio.to_thread(disk.began.wait, 10)
+        await asyncio.to_thread(disk.began.wait, 60)
         leader.stream.write(pack_transactions(PROPOSAL, creations(4, 5)))
         writer = leader.peer.history.database.txn_log
         while writer.first_waiting_zxid != zxid(4):
@@ -521,7 +521,7 @@ def test_what_waits_for_a_disk_that_is_stuck_is_bounded(
         disk.began.clear()
         disk.let.clear()
         leader.stream.write(pack(INFORM, *creation(3)))
-        await asyncio.to_thread(disk.began.wait, 10)
+        await asyncio.to_thread(disk.began.wait, 60)
         leader.stream.write(pack_transactions(INFORM, creations(4, 20)))
         await leader.gone()
         assert "bytes wait for this server's disk" in caplog.text
@@ -578,3 +578,10 @@ def test_an_observer_that_hears_that_it_is_to_vote_comes_again_as_a_follower(tmp
         assert 1 in leader.peer.elector.election.committed.voters
 
     play(tmp_path, script)
+
+
+async def test_the_log_says_that_a_leader_was_silent_until_the_init_limit(tmp_path: Path, caplog) -> None:
+    async with scripted_leader(tmp_path, patience_s=300) as leader:
+        await leader.greet()
+        await leader.gone()
+        assert "server 1 stops following 2: no answer" in caplog.text

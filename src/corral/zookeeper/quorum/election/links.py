@@ -251,7 +251,7 @@ class ElectionLinks:
             writer.transport.abort()
             return
         except (OSError, EOFError, ValueError) as error:
-            log.warning("%s is not a member: %s", writer.get_extra_info("peername"), error or type(error).__name__)
+            log.warning("%s is not a member: %s", writer.get_extra_info("peername"), str(error) or type(error).__name__)
             writer.transport.abort()
             return
         finally:

@@ -429,7 +429,7 @@ class Leader:
                 learner = await self._synchronise_learner(stream)
             await stream.serve(partial(self._packets.take, learner))
         except (OSError, EOFError, JuteError) as error:
-            log.info("%s has disconnected: %s", learner or "a learner", error or type(error).__name__)
+            log.info("%s has disconnected: %s", learner or "a learner", str(error) or type(error).__name__)
         except StorageError as error:
             if not self._over.done():
                 self._over.set_exception(error)

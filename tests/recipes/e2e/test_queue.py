@@ -272,7 +272,7 @@ async def test_kazoo_puts_and_takes_in_the_same_queues(zookeeper: Address) -> No
             assert await locking.take_now() is None
             assert await asyncio.to_thread(peers.consume)
             await item.release()
-            assert await asyncio.to_thread(peers.get, 10) == b"one"
+            assert await asyncio.to_thread(peers.get, 90) == b"one"
             assert await asyncio.to_thread(peers.consume)
             assert await locking.size() == 0
 

@@ -117,12 +117,14 @@ def test_expired_local_session_is_gone_where_it_was() -> None:
 @pytest.mark.short_timeouts
 def test_every_trouble_in_turn(in_process: bool) -> None:
     async def scenario() -> None:
-        async with Ensemble(3, observers=1, in_process=in_process, syncLimit=5) as ensemble:
+        # A member that is just joining the leader when that is paused waits for initLimit.
+        limits = {"initLimit": 30, "syncLimit": 5, "minSessionTimeout": 30_000}
+        async with Ensemble(3, observers=1, in_process=in_process, **limits) as ensemble:
             written = 0
 
             async def write() -> None:
                 nonlocal written
-                # The session timeout also limits the wait for a paused member.
+                # The short timeout limits the wait for a paused member. The session gets the servers' long one.
                 async with client(ensemble.address, timeout=5) as zk:
                     await zk.persist(lambda: zk.ensure("/n"))
                     await zk.persist(lambda: zk.set("/n", b"%d" % (written + 1)))

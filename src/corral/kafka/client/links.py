@@ -7,6 +7,7 @@ import logging
 import ssl
 from collections.abc import Callable
 from typing import TYPE_CHECKING
+from weakref import WeakKeyDictionary
 
 from corral.kafka.client.connection import AuthenticationFailedError, Authenticator, BrokerConnection, Done, response_of
 
@@ -43,6 +44,8 @@ class Link:
         self._connection: BrokerConnection | None = None
         self._waiting: list[Callable[[BrokerConnection | None], None]] = []
         self._connecting: asyncio.Task[None] | None = None
+        self._dialed: Address | None = None
+        """The address of the connection, or of the attempt once its task has begun."""
         self._is_closed = False
 
     def connect(self, use: Callable[[BrokerConnection | None], None]) -> None:
@@ -56,6 +59,7 @@ class Link:
             return
         self._waiting.append(use)
         if self._connecting is None:
+            self._dialed = None
             self._connecting = asyncio.get_running_loop().create_task(self._open())
 
     def send(self, request: Message, done: Done) -> None:
@@ -71,7 +75,7 @@ class Link:
 
     async def _open(self) -> None:
         connection = None
-        address = self._address()
+        address = self._dialed = self._address()
         try:
             if address is not None:
                 connection = await BrokerConnection.open(
@@ -99,9 +103,20 @@ class Link:
         for use in waiting:
             use(connection)
 
+    def disconnect_if_departed(self) -> None:
+        """If the broker is no longer registered, requests in flight get None. The link can be used again."""
+        if self._dialed is None or self._address() is not None:
+            return
+        self._dialed = None
+        if self._connecting is not None:
+            self._connecting.cancel()
+        if self._connection is not None and not self._connection.is_lost:
+            self._connection.close()
+
     def close(self) -> None:
         """Give everything up. Requests in flight get None."""
         self._is_closed = True
+        self._dialed = None
         if self._connecting is not None:
             self._connecting.cancel()
             # A task that has not begun yet ends without a word.
@@ -130,6 +145,8 @@ class Links:
         self._tls = tls
         self.threads = threads
         self._links: dict[int, Link] = {}
+        self._all: WeakKeyDictionary[Link, None] = WeakKeyDictionary()
+        """Also those of :meth:`new`. Not a set, because a simulation needs a fixed order."""
         self._is_closed = False
 
     def to(self, broker_id: int) -> Link:
@@ -144,9 +161,15 @@ class Links:
         link = Link(
             lambda: self._address(broker_id), self._client_id, self._timeout_s, self._login, self._tls, self.threads
         )
+        self._all[link] = None
         if self._is_closed:
             link.close()
         return link
+
+    def disconnect_departed(self) -> None:
+        """A broker that hangs closes no connection. Without this, requests would reach its successor only late."""
+        for link in list(self._all):
+            link.disconnect_if_departed()
 
     async def ask(self, broker_id: int, request: Message) -> Message | None:
         """Send a request once, and return the response; None if there is none."""

@@ -222,6 +222,7 @@ class Broker:
         login = None if mechanism is None else make_authenticator(mechanism, self._machine)
         tls = self.socket_server.security.to_brokers
         self.links = Links(address, client_id, settings.replica_socket_timeout_ms / 1000, login, tls, self.threads)
+        self.metadata.on_update(self.links.disconnect_departed)
         self.controller_channel = ControllerChannel(
             self.member.live_broker,
             listener,

@@ -336,6 +336,8 @@ class Pod(threading.Thread):
     def execute(self, *command):
         """As ``kubectl exec``. Returns the output of a command that succeeds."""
         enter = ["nsenter", f"--target={self._pid()}", "--mount", "--uts", "--net", "--pid", "--root", "--wd"]
+        # As a parent, nsenter stops itself when it sees that its child was paused, and so would outlast --stall.
+        enter += ["--no-fork", "unshare", "--fork"]
         done = subprocess.run(
             [*enter, *self._as_user(*command)],
             env=self._variables,

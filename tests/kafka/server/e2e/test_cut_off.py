@@ -39,6 +39,13 @@ async def wait_for_refusal(address: str) -> None:
             await asyncio.sleep(0.05)
 
 
+async def give_up_session(services) -> None:
+    """As if the broker had not heard from ZooKeeper for the session timeout."""
+    zookeeper = services.broker.zookeeper
+    zookeeper._keeper.connection.acknowledged_at -= zookeeper.session.timeout
+    zookeeper.reconnect()
+
+
 def test_clients_of_a_broker_that_is_cut_off_find_the_new_leaders() -> None:
     """The producer would wait for its acknowledgement for ten minutes."""
     with Cluster(3, offsets_topic_num_partitions=1) as cluster:
@@ -57,7 +64,9 @@ def test_clients_of_a_broker_that_is_cut_off_find_the_new_leaders() -> None:
         assert producer.flush(PATIENCE_S) == 0
         cluster.partition({old})
         write("during")
+        cluster._members[old].backend.call(give_up_session)
         asyncio.run(wait_for_refusal(cluster.addresses[old]))
+        cluster.expire_session(old)
         assert producer.flush(PATIENCE_S) == 0
         commit(cluster, 2)
         cluster.heal()

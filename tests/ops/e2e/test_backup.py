@@ -171,7 +171,8 @@ def test_a_service_with_tls(tmp_path: Path) -> None:
         assert "/nowhere.pem" in run("backup", tmp_path / "other", *options, status=1)
 
 
-def test_damage_is_found(tmp_path: Path) -> None:
+@pytest.mark.short_timeouts
+def test_damage_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with Server() as server:
         run("backup", tmp_path / "backup", "--coordination", server.address)
         sums = json.loads((tmp_path / "backup/complete.json").read_text())
@@ -180,5 +181,6 @@ def test_damage_is_found(tmp_path: Path) -> None:
         said = run("restore", tmp_path / "backup", "--coordination", server.address, "--yes", status=1)
         assert "znodes.jsonl.gz is damaged" in said
         assert "name what to save" in run("backup", tmp_path / "another", status=2)
+    monkeypatch.setattr("corral.ops.backup.znodes.CONNECT_S", 0.05)
     assert "127.0.0.1" in run("backup", tmp_path / "another", "--coordination", server.address, status=1)
     assert not (tmp_path / "another").exists()

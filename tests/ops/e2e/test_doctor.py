@@ -118,7 +118,8 @@ def test_a_broker_and_its_settings(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_broker_with_tls_everywhere(tmp_path: Path) -> None:
+@pytest.mark.short_timeouts
+def test_a_broker_with_tls_everywhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It is examined with its own certificate, and from elsewhere with the settings of a client."""
     own, trust = write_pem(tmp_path / "own.pem", "CN=server"), tmp_path / "trust.pem"
     write_trust(trust)
@@ -159,7 +160,12 @@ def test_a_broker_with_tls_everywhere(tmp_path: Path) -> None:
         assert "0.0.0.0" in one(examine(other_file)[1], "this machine does not have the address")["remedy"]
         # Without the authority in its trust store, the broker cannot use the service.
         write_trust(trust, stranger())
+        monkeypatch.setattr("corral.ops.doctor.coordination.TIMEOUT_S", 1)
         _, findings = examine(broker_file)
+        if "certificate" not in one(findings, "no server of zookeeper.connect answers")["problem"]:
+            # The client tries until its timeout, which a stall can end before the first handshake.
+            monkeypatch.undo()
+            _, findings = examine(broker_file)
         assert "certificate verify failed" in one(findings, "no server of zookeeper.connect answers")["problem"]
         assert one(findings, "does not lead to a certificate in")
     finally:

@@ -32,16 +32,19 @@ def run(line, status=0, text=None):
 def test_a_broker_is_added_filled_and_removed(kind, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     on, admin = f"--port {free_base_port()}", "shop/admin.properties"
+    remote = []
     if "--on" in kind:
+        # Advice has placeholders for these, because their arguments could be secret.
+        remote = [f"sh {tmp_path}/ssh", f"{sys.executable} -m corral"]
         (tmp_path / "ssh").write_text('for last; do :; done; echo Welcome; exec sh -c "$last"')
-        monkeypatch.setenv("CORRAL_SSH_COMMAND", f"sh {tmp_path}/ssh")
-        monkeypatch.setenv("CORRAL_REMOTE_COMMAND", f"{sys.executable} -m corral")
+        monkeypatch.setenv("CORRAL_SSH_COMMAND", remote[0])
+        monkeypatch.setenv("CORRAL_REMOTE_COMMAND", remote[1])
         kind += f" --at {tmp_path}/hosts"
         on, admin = "--on 127.0.0.1", "shop-admin.properties"
     client = f"--command-config {admin}" if kind else "-b shop"
     written = run(f"cluster init shop --brokers 1 --servers 1 --base-port {free_base_port()} {kind}")
     try:
-        follow(written.output, "cluster start")
+        follow(written.output, "cluster start", *remote)
         run(f"topic create t --partitions 4 {client}")
         records = [str(number) for number in range(100)]
         run(f"topic produce t {client}", text="\n".join(records))
@@ -55,9 +58,9 @@ def test_a_broker_is_added_filled_and_removed(kind, tmp_path, monkeypatch):
         if kind:
             assert "node 1 is a voter" in run("cluster remove-broker shop --id 1", 1).output
         assert "drained, but still runs" in run(f"cluster remove-broker --id 2 --wait 0 {client}", 1).output
-        follow(run("cluster balance shop").output, "cluster drain")
+        follow(run("cluster balance shop").output, "cluster drain", *remote)
         assert "without a throttle" in run("cluster balance shop --no-throttle --dry-run").output
-        assert "To copy: 2 replicas" in follow(added, "cluster balance")
+        assert "To copy: 2 replicas" in follow(added, "cluster balance", *remote)
         # The advice has to find the login that the cluster's directory has.
         run(f"topic create wide --replication-factor 2 {client}")
         wait_until(lambda: "lower the copies" in run("cluster drain shop --id 2 --dry-run", None).output)

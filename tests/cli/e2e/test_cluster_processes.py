@@ -14,8 +14,13 @@ from click.testing import CliRunner, Result
 from confluent_kafka import KafkaError, Producer
 
 from corral.cli.main import corral as command
+from corral.jute.ops import OpCode
+from corral.sync import connect
+from corral.zookeeper.server.config import load
+from corral.zookeeper.server.sessions import session_password
 from tests.support.interop.peers import free_base_port
 from tests.support.waiting import wait_until
+from tests.support.zookeeper import raw
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -72,6 +77,7 @@ class Writer(threading.Thread):
         assert not self.is_alive()
 
 
+@pytest.mark.short_timeouts("node.dialing", "node.member_process", "kafka.server.config.node")
 def test_nodes_restart_in_turn_although_a_controller_hangs(tmp_path: Path) -> None:
     target = tmp_path / "k"
     assert run("cluster", "init", target, "--kraft", "--base-port", free_base_port()).exit_code == 0
@@ -116,6 +122,15 @@ def test_nodes_restart_in_turn_although_a_controller_hangs(tmp_path: Path) -> No
         run("cluster", "stop", target)
 
 
+def end_session_of(directory: Path, broker_id: int) -> None:
+    """Closes the session of a killed broker, whose expiry would take long."""
+    port = load(next(directory.rglob("zoo.cfg")), environment={}).client_port
+    with connect(f"127.0.0.1:{port}") as zk:
+        owner = zk.get(f"/brokers/ids/{broker_id}").stat.ephemeral_owner
+    with raw.Client(port, renew=(owner, session_password(owner))) as session:
+        session.do(OpCode.CLOSE_SESSION, b"")
+
+
 def test_life_of_a_cluster(directory: Path) -> None:
     result = run("cluster", "start", directory)
     assert result.exit_code == 0, result.output
@@ -140,7 +155,7 @@ def test_life_of_a_cluster(directory: Path) -> None:
 
     os.kill(int((directory / "brokers" / "2" / "data" / "corral-broker.pid").read_text()), signal.SIGKILL)
     assert "broker 2" in run("cluster", "status", directory).output
-    # Its session with the coordination service ends first.
+    end_session_of(directory, 2)
     wait_until(lambda: run("cluster", "status", "-b", servers).exit_code == 2, "the loss is noticed", PATIENCE_S)
 
     def damage() -> tuple[str, list[int], list[str]]:

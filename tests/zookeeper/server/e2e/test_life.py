@@ -367,10 +367,14 @@ def test_failing_sync_ends_the_process(tmp_path: Path, monkeypatch: pytest.Monke
         writer.check(again.port)
 
 
+SHORT_STOP = "import corral.zookeeper.server.server as module; module.STOP_LIMIT_S = 1"
+
+
 @pytest.mark.slow
+@pytest.mark.short_timeouts
 def test_stop_of_a_process_whose_disk_hangs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HANG_SYNCS", str(tmp_path / "hang"))
-    server = PatchedServer(tmp_path / "data", SYNC_HANGS, SMALL_FILES).start()
+    server = PatchedServer(tmp_path / "data", SYNC_HANGS + SHORT_STOP, SMALL_FILES).start()
     with Client(server.port) as client:
         client.do(OpCode.CREATE, create(b"/a", b"x"))
         (tmp_path / "hang").touch()
@@ -378,7 +382,7 @@ def test_stop_of_a_process_whose_disk_hangs(tmp_path: Path, monkeypatch: pytest.
         wait_until(lambda: " hangs" in server.log, "the sync hangs")
         os.kill(server.pid, signal.SIGTERM)
         assert exit_status(server, 90) == 1
-        assert "the disk has not answered for 10 s; 1 writes were not acknowledged" in server.log
+        assert "the disk has not answered for 1 s; 1 writes were not acknowledged" in server.log
     (tmp_path / "hang").unlink()
     with CorralServer(tmp_path / "data") as again, Client(again.port) as client:
         client.do(OpCode.GET_DATA, get_data(b"/a"))
@@ -388,11 +392,12 @@ def test_stop_of_a_process_whose_disk_hangs(tmp_path: Path, monkeypatch: pytest.
 @pytest.mark.parametrize(
     "fault", [KERNEL_SYNC_HANGS, DISK_THREAD_HANGS], ids=["in the kernel", "in the compiled module"]
 )
+@pytest.mark.short_timeouts
 def test_stop_of_a_process_whose_disk_hangs_beside_the_loop(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str
 ) -> None:
     monkeypatch.setenv("HANG_SYNCS", str(tmp_path / "hang"))
-    server = PatchedServer(tmp_path / "data", fault, SMALL_FILES).start()
+    server = PatchedServer(tmp_path / "data", fault + SHORT_STOP, SMALL_FILES).start()
     writer = Writer(server.port, "w")
     with Client(server.port) as reader:
         writer.start()
@@ -404,7 +409,7 @@ def test_stop_of_a_process_whose_disk_hangs_beside_the_loop(
             reader.ping()
         os.kill(server.pid, signal.SIGTERM)
         assert exit_status(server, 90) == 1
-        assert "the disk has not answered for 10 s" in server.log
+        assert "the disk has not answered for 1 s" in server.log
     writer.join(PATIENCE_S)
     with CorralServer(tmp_path / "data", SMALL_FILES) as again:
         writer.check(again.port)

@@ -230,7 +230,7 @@ def test_garbage_after_requests(child: CorralServer, garbage: bytes) -> None:
 
 
 def test_garbage_of_many_is_logged_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    with running(tmp_path, limits=Limits(max_client_connections=0)) as server:
+    with running(tmp_path, clock=ManualClock(), limits=Limits(max_client_connections=0)) as server:
         for _ in range(100):
             with Raw(server.port) as fool:
                 fool.send(b"\x7f\xff\xff\xff")

@@ -23,13 +23,14 @@ OUTSIDE_POLL_MAX_S = 1.0
 """The same with outside programs, for which a poll is more work."""
 WAIT = re.compile(
     r"(?:(?<!world)\.(?:sleep|timeout|settimeout|wait|join|result|flush)\(|wait_for\(.*\), |PATIENCE_S(?:: Final)? = "
+    r"|\.(?:wait|join|result|flush), "
     r"|[ (](?:session_|connect_)?timeout=|Connecting\(|, (?:timeout|timeout_s|connect_s|patience): float = )"
     r"(?P<seconds>\d[\d.]*)(?=[,)\n])"
 )
 OPTION = re.compile(r'"(?:--session-timeout", "[12]?\d|-timeout", "[12]?\d{4})"')
 """A short session timeout on a command line."""
 FOREIGN_LIMIT = re.compile(
-    r"(?i)(?:\b(?:TIMEOUT|\w*LIMIT)_MS = |(?:session|transaction|connection).?timeout[\w.]*\W+)[12]?\d_?000\b"
+    r"(?i)(?:\b(?:TIMEOUT|\w*LIMIT)_MS = |(?:session|transaction|connection|request).?timeout[\w.]*\W+)[12]?\d_?000\b"
     r"|(?:LIMIT_S = |(?:limit|timeout) += (?=\d+ \* time\.Second))[12]?\d\b"
 )
 """A limit under 30 s in a program in another language."""

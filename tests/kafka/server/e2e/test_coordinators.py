@@ -319,7 +319,7 @@ def test_clients_go_on_while_coordinators_move(tmp_path: Path) -> None:
                     task.cancel()
                 for member in members:
                     member.must_stop = True
-                    await asyncio.to_thread(member.join, 20)
+                    await asyncio.to_thread(member.join, 60)
             unsure = set().union(*(writer.unsure for writer in writers))
             for member, group_id in zip(members, ("classic", "consumer"), strict=True):
                 assert member.found.keys() <= written | unsure

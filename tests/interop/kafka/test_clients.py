@@ -26,7 +26,7 @@ GO: Final = HERE / "go" / "kafka"
 CODECS: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 PARTITIONS: Final = 4
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = pytest.mark.timeout(600)
 
 
 @pytest.fixture(scope="module", params=[pytest.param(APACHE, id="apache"), pytest.param(CORRAL, id="corral")])

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import functools
 import logging
-from typing import TYPE_CHECKING, Any, TypeVar
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
+from typing import TYPE_CHECKING
 
 from corral import client
 from corral.kafka.kraft.guard import check_taken_over
@@ -19,7 +20,7 @@ from corral.system.errors import StorageError
 from corral.system.host import Machine
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine, Iterable
+    from collections.abc import AsyncIterator, Iterable
     from pathlib import Path
 
     from corral.kafka.monitor.admin_port import AdminPort
@@ -32,8 +33,6 @@ if TYPE_CHECKING:
     from corral.zookeeper.server.server import Server
 
 log = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 
 class Services:
@@ -81,12 +80,14 @@ class Services:
             await self._start()
         except (Exception, asyncio.CancelledError):
             # The process may go on, as a test does: nothing may keep a port or a directory.
-            if self._client is not None:
-                await self._client.close()
-            if self._is_coordinating and self.coordination is not None:
-                await self.coordination.stop()
-            if self.admin_port is not None:
-                await self.admin_port.stop()
+            # The stack goes on, last entry first, also if the start is cancelled now.
+            async with AsyncExitStack() as stack:
+                if self.admin_port is not None:
+                    stack.push_async_callback(self.admin_port.stop)
+                if self._is_coordinating and self.coordination is not None:
+                    stack.push_async_callback(self.coordination.stop)
+                if self._client is not None:
+                    stack.push_async_callback(self._client.close)
             raise
 
     async def metrics(self) -> list[Metric]:
@@ -128,28 +129,40 @@ class Services:
             properties=properties,
             default_acl=acl_of if security.sets_acl else None,
         )
-        self._client = await self._while_coordinating(connecting.start())
+        async with self._while_coordinating():
+            self._client = await connecting.start()
         return self._client
 
-    async def _while_coordinating(self, step: Coroutine[Any, Any, T]) -> T:
+    def _while_coordinating(self) -> AbstractAsyncContextManager[None]:
         """A coordination service in this process does not come back after a failure, so nothing may wait for it."""
         if self.coordination is None:
-            return await step
+            return nullcontext()
         ended = StorageError("the coordination service has ended", self.coordination.config.data_dir)
-        return await self._unless_stopped(step, self.coordination.stopped, ended)
+        return self._unless_stopped(self.coordination.stopped, ended)
 
-    async def _unless_stopped(self, step: Coroutine[Any, Any, T], stopped: asyncio.Event, error: Exception) -> T:
-        """Cancel a step of the start once ``stopped`` is set. Then raise :attr:`failed`, or else ``error``."""
-        running, ended = asyncio.create_task(step), asyncio.create_task(stopped.wait())
+    @asynccontextmanager
+    async def _unless_stopped(self, stopped: asyncio.Event, error: Exception) -> AsyncIterator[None]:
+        """Cancel a step of the start once ``stopped`` is set. Then raise :attr:`failed`, or else ``error``.
+
+        The step has no task of its own. That could finish just as the caller is cancelled, and leave a broker running.
+        """
+        limit = asyncio.timeout(None)
+
+        async def expire() -> None:
+            await stopped.wait()
+            limit.reschedule(0)
+
+        watch = asyncio.create_task(expire())
         try:
-            await asyncio.wait([running, ended], return_when=asyncio.FIRST_COMPLETED)
+            async with limit:
+                yield
+        except (TimeoutError, client.ConnectionLoss):
+            # A request in flight fails before the service has stopped.
+            if limit.expired() or self.failed is not None:
+                raise self.failed or error from None
+            raise
         finally:
-            ended.cancel()
-            running.cancel()
-            await asyncio.wait([running])
-        if running.cancelled():
-            raise self.failed or error
-        return running.result()
+            watch.cancel()
 
     async def _make_room(self, open_znodes: OpenZnodes, beside: Path | None = None) -> None:
         """Free space on full disks; with ``beside``, only on the disk of that directory."""
@@ -179,14 +192,15 @@ class Services:
             own = self.coordination.config
             await self._make_room(lambda: self._stored_znodes(own.data_dir, own.data_log_dir), own.data_log_dir)
         zookeeper = await self.connect()
-        await self._make_room(lambda: live_znodes(zookeeper))
-        if self.coordination is not None:
-            # A broker that was killed took its coordination service with it, and so its session has not expired.
-            for identity in filter(None, read_identities(self.config.storage.directories)):
-                if identity.broker_id is not None:
-                    await remove_registration(zookeeper, identity.broker_id)
-        self.broker = self.make_broker(zookeeper)
-        await self._while_coordinating(self.broker.start())
+        async with self._while_coordinating():
+            await self._make_room(lambda: live_znodes(zookeeper))
+            if self.coordination is not None:
+                # A broker that was killed took its coordination service with it, and so its session has not expired.
+                for identity in filter(None, read_identities(self.config.storage.directories)):
+                    if identity.broker_id is not None:
+                        await remove_registration(zookeeper, identity.broker_id)
+            self.broker = self.make_broker(zookeeper)
+            await self.broker.start()
         self._watches = [asyncio.create_task(self._end_with_either())]
         if self.broker.authorizer is not None and self.config.node is None:
             is_private = self.config.zookeeper_client.is_private

@@ -72,7 +72,8 @@ class Node(Services):
         try:
             # A controller that fails ends the wait for the quorum.
             ended = StorageError("the controller has ended", self.settings.metadata_directory)
-            await self._unless_stopped(super().start(), self.stopped, ended)
+            async with self._unless_stopped(self.stopped, ended):
+                await super().start()
         except (Exception, asyncio.CancelledError):
             await self._stop_controller()
             raise

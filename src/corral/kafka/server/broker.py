@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
+from contextlib import AsyncExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -196,10 +197,12 @@ class Broker:
             await self._start_storage()
             await self._join()
         except BaseException:
-            await self.socket_server.close_listeners()
-            await self.socket_server.stop_authentication()
-            self.threads.close()
-            self.logs.abandon()
+            # The stack goes on, last entry first, also if the start is cancelled now.
+            async with AsyncExitStack() as stack:
+                stack.callback(self.logs.abandon)
+                stack.callback(self.threads.close)
+                stack.push_async_callback(self.socket_server.stop_authentication)
+                await self.socket_server.close_listeners()
             raise
         self.scrubber.start((key, opened) for key, opened in self.logs if not self.metadata.has_one_replica(*key))
         self._restore_detector.start()
@@ -409,9 +412,14 @@ class Broker:
         self._log_offsets = LogOffsetHandlers(self.batch_work, self.loop, self.metadata, self.replicas, self.tiers)
         self._offset_search = OffsetSearch(self.links, self._log_offsets, self.metadata, self.node_id)
         await self._serve()
-        await self._register()
-        await member.topics.wait_until(lambda: self.metadata.is_alive(self.node_id), _JOIN_WAIT_MS)
-        await member.peers.settled()
+        try:
+            await self._register()
+            await member.topics.wait_until(lambda: self.metadata.is_alive(self.node_id), _JOIN_WAIT_MS)
+            await member.peers.settled()
+        except (Exception, asyncio.CancelledError):
+            # The controller and the fetchers may run already.
+            await self.crash()
+            raise
         self._transactions.producer_ids.stock_up()
         self.socket_server.open_to_clients(self.controller.advertise)
 

@@ -144,11 +144,18 @@ def taken_topics(state: Entries) -> set[str]:
     return {key[2] for key in state if key[0] == SETTINGS}
 
 
+def _claimed_topics(state: Entries, move: str) -> set[str]:
+    """The topics that a move has begun, and those that it was about to create and no other move has begun.
+
+    A run may be killed before it stores a new topic's settings. It may also fail to create the topic.
+    """
+    creating = {topic for kind in (TIME_RULES, CREATING) for (topic,) in state_of(state, kind, move)}
+    return begun_topics(state, move) | (creating - taken_topics(state))
+
+
 def open_topics(state: Entries, move: str, patterns: Collection[str]) -> set[str]:
     """The topics that a move has begun, unless they were promoted, or a run has accounted for their deletion."""
-    # A run may be killed after it has created a topic, and before it stores the settings.
-    created = {topic for kind in (TIME_RULES, CREATING) for (topic,) in state_of(state, kind, move)}
-    topics = _matching(begun_topics(state, move) | created, patterns)
+    topics = _matching(_claimed_topics(state, move), patterns)
     return {topic for topic in topics if not state.get((ENDED, move, topic))}
 
 
@@ -162,9 +169,9 @@ def moves_with(state: Entries, move: str, patterns: Collection[str]) -> dict[str
 
     Some commands work without the name of the move, so it is easily left out. That must not hide a loss.
     """
-    own = begun_topics(state, move)
-    others = sorted({key[1] for key in state if key[0] == SETTINGS} - {move})
-    found = {other: _matching(begun_topics(state, other) - own, patterns) for other in others}
+    own = _claimed_topics(state, move)
+    others = sorted({key[1] for key in state if key[0] in (SETTINGS, TIME_RULES, CREATING)} - {move})
+    found = {other: _matching(_claimed_topics(state, other) - own, patterns) for other in others}
     return {move: patterns} | {other: topics for other, topics in found.items() if topics}
 
 

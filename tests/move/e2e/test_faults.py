@@ -11,6 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from corral.kafka.admin import single_records
+from corral.kafka.admin.acls import AclBinding, create_acls, delete_acls
 from corral.kafka.admin.configs import ConfigResource, ConfigType, alter_configs
 from corral.kafka.admin.identity import Identity
 from corral.kafka.client.reading import cursor
@@ -24,6 +25,7 @@ from corral.kafka.copying.topic_settings import COPIED_BY, TargetDefaults
 from corral.kafka.protocol import partitions
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.records.batch import Record, build_batch
+from corral.kafka.security.acls import ANY, Entry, Filter, Operation, Pattern, PatternType, Permission, ResourceType
 from corral.move import plan as move_plan
 from corral.move import status
 from corral.move.checkpoints.topic import create_progress_topic, entry_key, slot_of, write_state
@@ -1070,15 +1072,48 @@ def test_time_rules_return_to_copies_whose_originals_are_gone(brokers, monkeypat
     assert {topic: settings_of(target, topic)["message.timestamp.type"] for topic in expected} == expected
 
 
+def delete_after_a_kill(brokers, monkeypatch, topic, **settings):
+    """Leaves a copy whose time rules are suspended, and whose original is gone."""
+    source, target = brokers
+    source.create_topic(topic, message_timestamp_type="LogAppendTime", **settings)
+    with monkeypatch.context() as patch:
+        patch.setattr(TimeRules, "restore", lambda *_: asyncio.sleep(0))
+        move(brokers, topic, "run", "--once")
+    wait_until(lambda: settings_of(target, topic)["message.timestamp.type"] == "CreateTime")
+    delete_topic(source, topic)
+
+
+def test_a_time_rule_that_was_set_by_hand_after_a_kill_stays(brokers, monkeypatch):
+    _, target = brokers
+    delete_after_a_kill(brokers, monkeypatch, "edited", message_timestamp_after_max_ms=1000)
+    call(target, change_settings, "edited", {"message.timestamp.after.max.ms": "5000"})
+    move(brokers, "edited", "run", "--once", status=1)
+    wait_until(lambda: settings_of(target, "edited")["message.timestamp.type"] == "LogAppendTime")
+    assert settings_of(target, "edited")["message.timestamp.after.max.ms"] == "5000"
+
+
+@pytest.mark.parametrize("operation", [Operation.ALTER_CONFIGS, Operation.DESCRIBE_CONFIGS])
+def test_time_rules_of_a_deleted_topic_wait_for_a_run_with_the_acl(brokers, monkeypatch, caplog, operation):
+    source, _ = brokers
+    authorizer = "kafka.security.authorizer.AclAuthorizer"
+    with Broker(authorizer_class_name=authorizer, allow_everyone_if_no_acl_found=True) as target:
+        source.create_topic("denied-other")
+        delete_after_a_kill((source, target), monkeypatch, "denied")
+        topic = Pattern(ResourceType.TOPIC, "denied", PatternType.LITERAL)
+        rules = (Operation.ALL, Permission.ALLOW), (operation, Permission.DENY)
+        call(target, create_acls, [AclBinding(topic, Entry("User:*", "*", *rule)) for rule in rules]).complete()
+        output = move((source, target), "denied", "run", "--once", status=1)
+        assert "denied: message.timestamp.type stays suspended" in output + caplog.text
+        move((source, target), "denied", "run", "--once", "--accept-losses")
+        call(target, delete_acls, [Filter(*topic, None, None, ANY, ANY)]).complete()
+        move((source, target), "denied", "run", "--once")
+        wait_until(lambda: settings_of(target, "denied")["message.timestamp.type"] == "LogAppendTime")
+
+
 @pytest.mark.parametrize("remaining", [None, "orphan-other", "orphan"])
 def test_time_rules_return_if_the_original_is_deleted_after_a_kill(brokers, monkeypatch, remaining):
     source, target = brokers
-    source.create_topic("orphan", message_timestamp_type="LogAppendTime")
-    with monkeypatch.context() as patch:
-        patch.setattr(TimeRules, "restore", lambda *_: asyncio.sleep(0))
-        move(brokers, "orphan", "run", "--once")
-    wait_until(lambda: settings_of(target, "orphan")["message.timestamp.type"] == "CreateTime")
-    delete_topic(source, "orphan")
+    delete_after_a_kill(brokers, monkeypatch, "orphan")
     if remaining:
         source.create_topic(remaining)
     move(brokers, "orphan", "run", "--once", status=1)
@@ -1101,7 +1136,28 @@ def test_a_deleted_topic_is_lost_if_a_killed_run_has_only_created_its_copy(broke
     delete_topic(source, "early")
     for arguments in (["verify"], ["run", "--once", *options]):
         assert "early-0: the source deleted the topic" in move(brokers, "early", *arguments, status=1)
+    assert "early-0: the source deleted the topic" in move(brokers, "earl", "verify", status=1), "with another name"
     move(brokers, "early", "run", "--once", "--accept-losses")
+
+
+@pytest.mark.parametrize("options", [(), ("--keep-offsets",)])
+def test_a_move_that_could_not_create_a_topic_does_not_lose_what_another_has_copied(brokers, monkeypatch, options):
+    source, _ = brokers
+    for topic in ("tried-again", "tried-other"):
+        source.create_topic(topic)
+    write(source, "tried-again", range(3))
+
+    async def refuse(*_, **__):
+        raise CopyError("refused")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(move_plan, "create_topics", refuse)
+        move(brokers, "tried", "run", "--once", *options, status=1)
+    move(brokers, "tried-again", "run", "--once", "--keep-offsets")
+    move(brokers, "tried-again", "promote")
+    delete_topic(source, "tried-again")
+    move(brokers, "tried", "run", "--once", *options)
+    move(brokers, "tried", "verify")
 
 
 def test_a_suspended_time_rule_does_not_travel_back(brokers, monkeypatch):

@@ -95,11 +95,21 @@ class TimeRules:
             bound = (binding_of(state, self._move, name) or Binding()).target
             if bound.conflict(identities.get(name), self._target.address):
                 continue
-            try:
+            if name in self._held:
                 await change_settings(self._target, name, rules)
-            except ClientError as error:
-                if name in self._held or error.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-                    raise
-                log.warning("%s: without the ACL AlterConfigs, %s stays suspended", name, ", ".join(rules))
-            else:
-                await write_state(self._target, {(TIME_RULES, self._move, name): {}})
+            elif not await self._restore_orphan(name, rules):
+                continue
+            await write_state(self._target, {(TIME_RULES, self._move, name): {}})
+
+    async def _restore_orphan(self, name: str, rules: Mapping[str, str | None]) -> bool:
+        """False if this user may not. The kill may be long ago, so a value that somebody has set since then stays."""
+        try:
+            if topic := (await read_topics(self._target, [name])).get(name):
+                if lifted := {key: rules[key] for key in rules if topic.settings.get(key) == NO_TIME_RULES.get(key)}:
+                    await change_settings(self._target, name, lifted)
+                return True
+        except ClientError as error:
+            if error.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+                raise
+        log.warning("%s: %s stays suspended without the ACLs DescribeConfigs and AlterConfigs", name, ", ".join(rules))
+        return False

@@ -57,6 +57,7 @@ def test_configurations_are_ready(tmp_path: Path) -> None:
     directory = tmp_path / "größe [1]"
     result = run("init", directory, "--servers", "3", "--observers", "2", "--base-port", "21000")
     assert result.exit_code == 0, result.output
+    assert "tickTime=2000\ninitLimit=10\nsyncLimit=5\n" in (directory / "1" / "zoo.cfg").read_text("utf-8")
     assert (
         "Connect:    127.0.0.1:21000,127.0.0.1:21001,127.0.0.1:21002,127.0.0.1:21003,127.0.0.1:21004" in result.output
     )

@@ -82,6 +82,7 @@ def test_defaults_of_kafka_4_apply_only_to_nodes(tmp_path: Path) -> None:
         return topic.message_timestamp_after_max_ms, config.zookeeper.zookeeper_session_timeout_ms
 
     assert defaults() == (3_600_000, 9000)
+    assert read_text(tmp_path, SERVER).config.node.fetch_timeout_ms == 2000
     assert defaults("log.message.timestamp.after.max.ms=5", "broker.session.timeout.ms=7000") == (5, 7000)
     assert defaults("zookeeper.connect=localhost:1") == (2**63 - 1, 18_000)
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import importlib
 import json
 import random
 import subprocess
 import sys
 import urllib.request
-import warnings
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from decimal import Decimal
@@ -148,9 +148,9 @@ def test_the_server_runs_queries_on_both_executors(home, spark):
 @pytest.fixture(scope="module")
 def session(spark, tmp_path_factory):
     """A user's own session. It shares the REST catalog ``lake`` with Corral."""
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore", FutureWarning)  # about the version of pandas
-        from pyspark.sql.connect.session import SparkSession
+    # Only Corral's way of importing pyspark works in a worker of xdist, whose main program has no file.
+    importlib.import_module("corral.timeline.spark.connect")
+    from pyspark.sql.connect.session import SparkSession
 
     with rest_catalog(tmp_path_factory.mktemp("rest")) as url, pytest.MonkeyPatch.context() as patch:
         patch.setattr("pyiceberg.catalog._ENV_CONFIG.config", {"catalog": {"lake": {"uri": url}}})

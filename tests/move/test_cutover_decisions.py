@@ -70,6 +70,11 @@ def test_a_group_that_would_miss_records_stays(observed, evidence, error, messag
         decide(observed, evidence)
 
 
+def test_a_returning_group_waits_for_the_first_checkpoint_of_a_move_back():
+    with pytest.raises(NotYetError, match="wait until the move from new to old has copied them"):
+        decide(back(16), Evidence(read_uncopied={T}, given_topics={"t"}))
+
+
 def test_only_an_unforced_return_searches_for_records_that_stay_behind():
     assert between_copies(NEW, T, unread_offsets(back(6))[T]) == [range(6, 8), range(13, 16)]
     assert unread_offsets(forth(13)) == unread_offsets(replace(back(6), is_forced=True)) == {}

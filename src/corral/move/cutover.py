@@ -29,6 +29,7 @@ from corral.move.cutover_decisions import (
     behind_start,
     between_copies,
     check_doubts,
+    consumed_offsets,
     decide,
     moved_before,
     needs_cutover,
@@ -40,6 +41,7 @@ from corral.move.cutover_decisions import (
 from corral.move.losses import find_deleted, positions_of
 from corral.move.opposite import READERS, find_covered, read_opposite
 from corral.move.own_losses import find_unbegun_losses
+from corral.move.state import topics_given_at
 from corral.move.streams import read_internal_topics
 
 if TYPE_CHECKING:
@@ -140,29 +142,28 @@ class Cutover:
         positions = {move: positions_of(entries, move, copied_until_of(maps)) for move, maps in progress.items()}
         keeping = await entering.call(partial(moves_from, other_id=leaving_id, keeping_offsets=True))
         behind, ahead = {topic for topic, _ in behind_start(observed)}, ahead_of_copies(observed)
+        read_uncopied = await self._find_uncopied(observed, consumed_offsets(observed))
+        given = topics_given_at(entries, {topic for topic, _ in read_uncopied}, leaving_id)
         return Evidence(
             entries,
             keeps_offsets=self._name in keeping,
             deleted={move: await find_deleted(leaving, positions[move], observed.leaving.ends) for move in positions},
             own_losses=await find_unbegun_losses(leaving, entering, entries, behind, READERS) if behind else (),
-            left_behind=await self._find_uncopied(observed, unread_offsets(observed)),
-            uncopied_state=await self._find_uncopied(observed, state_offsets(observed)),
+            left_behind=min(await self._find_uncopied(observed, unread_offsets(observed)), default=None),
+            uncopied_state=min(await self._find_uncopied(observed, state_offsets(observed)), default=None),
+            read_uncopied=read_uncopied,
+            given_topics={topic for topics in given.values() for topic in topics},
             high_watermarks=await leaving.call(lambda client: client.offsets(ahead, LATEST)) if ahead else {},
         )
 
-    async def _find_uncopied(
-        self, observed: Observed, offsets: Mapping[TopicPartition, range]
-    ) -> TopicPartition | None:
-        """The first partition of the left cluster that has, or may have, an own record at these offsets."""
+    async def _find_uncopied(self, observed: Observed, offsets: Mapping[TopicPartition, range]) -> set[TopicPartition]:
+        """The partitions of the left cluster that have, or may have, an own record at these offsets."""
         side = observed.leaving
         unbegun = {partition: span for partition, span in offsets.items() if partition not in observed.entering.copies}
         own, doubts = await find_covered(self.entering, self.leaving, among_kept(side, unbegun))
         covered = {*own, *(doubt.partition for doubt in doubts)}
-        for partition, span in offsets.items():
-            gaps = {partition: between_copies(side, partition, span)}
-            if partition in covered or await _find_own(self.leaving, side, gaps):
-                return partition
-        return None
+        gaps = {each: between_copies(side, each, span) for each, span in offsets.items() if each not in covered}
+        return covered.union(await _find_own(self.leaving, side, gaps))
 
     async def warnings(self, group: Group, steps: Sequence[Step]) -> list[str]:
         """What the user has to know before the group's consumers start again. Raises ClientError, CopyError."""

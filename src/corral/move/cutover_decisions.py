@@ -38,6 +38,8 @@ class Step(NamedTuple):
     """Offsets that the group has not read, and that the entered cluster has deleted already."""
     has_left: bool = False
     """An earlier command has moved it, and the group has read nothing since then in the cluster that it left."""
+    is_ahead: bool = False
+    """The group has read own records of the left cluster. It gets them again if a move back copies them later."""
 
 
 class Side(NamedTuple):
@@ -92,6 +94,10 @@ class Evidence:
     """A partition with an own record among :func:`unread_offsets`."""
     uncopied_state: TopicPartition | None = None
     """The same among :func:`state_offsets`."""
+    read_uncopied: Container[TopicPartition] = ()
+    """The partitions with an own record among :func:`consumed_offsets`."""
+    given_topics: Container[str] = ()
+    """Those of their topics that a move back was given."""
     high_watermarks: Mapping[TopicPartition, int] = field(default_factory=dict)
     """Of the partitions that are :func:`ahead_of_copies`."""
 
@@ -154,7 +160,7 @@ def decide(observed: Observed, evidence: Evidence) -> Decision:
         if step is None:
             step, passed[partition] = _translate(observed, evidence, partition, is_created=partition in created)
         steps.append(step)
-    return Decision(steps, passed, warnings)
+    return Decision(steps, passed, warnings + _check_ahead(observed, evidence, steps))
 
 
 def before_own(steps: Iterable[Step], own: Mapping[TopicPartition, int]) -> list[Step]:
@@ -182,6 +188,16 @@ def unread_offsets(observed: Observed) -> dict[TopicPartition, range]:
         partition: range(max(offset, ends[partition][0]), ends[partition][1])
         for partition, offset in observed.group.offsets.items()
         if partition in ends and partition in observed.leaving.copies and partition not in observed.entering.copies
+    }
+
+
+def consumed_offsets(observed: Observed) -> dict[TopicPartition, range]:
+    """What it has read of those partitions."""
+    ends = observed.leaving.ends
+    return {
+        partition: range(ends[partition][0], min(unread.start, unread.stop))
+        for partition, unread in unread_offsets(observed).items()
+        if partition not in observed.moved
     }
 
 
@@ -281,6 +297,19 @@ def _check_own_losses(observed: Observed, losses: Iterable[Loss]) -> list[str]:
     return warnings
 
 
+def _check_ahead(observed: Observed, evidence: Evidence, steps: Iterable[Step]) -> list[str]:
+    """Only warns if there is no move back, because there may never be one."""
+    ahead = [step.partition for step in steps if step.is_ahead]
+    name, entering = observed.group.name, observed.entering.address
+    message = f"{name} has read records of {', '.join(map(str, ahead))} that {entering} lacks"
+    if any(partition.topic in evidence.given_topics for partition in ahead):
+        raise NotYetError(
+            f"{message}: wait until the move {_direction(observed)} has copied them. With --force the group returns"
+            " now, and reads them again once they are copied"
+        )
+    return [f"{message}: if you copy them back later, it reads them again"] if ahead else []
+
+
 def _direction(observed: Observed) -> str:
     return f"from {observed.leaving.address} to {observed.entering.address}"
 
@@ -315,5 +344,6 @@ def _translate(
             f"{name} has read more of {partition} than was copied: wait until `status` shows no lag"
         ) from None
     first, end = observed.entering.ends[partition]
-    step = Step(partition, offset, max(min(after, end), first), max(0, first - after))
+    is_ahead = partition in evidence.read_uncopied
+    step = Step(partition, offset, max(min(after, end), first), max(0, first - after), is_ahead=is_ahead)
     return step, [range(max(span.start, first), span.stop) for span in passed]

@@ -847,6 +847,24 @@ def promote_as_the_first_release(brokers, monkeypatch, name, topics):
     wait_until(lambda: not any(settings_of(brokers[1], topic).get("corral.copied.by") for topic in topics))
 
 
+def test_a_returning_group_has_read_records_that_are_not_copied_back(brokers, caplog):
+    source, target = brokers
+    name, warning = "ahead", "if you copy them back later, it reads them again"
+    source.create_topic(name)
+    write(source, name, range(2))
+    move(brokers, name, "run", "--once")
+    create_group(target, "classic", "copies-only", (name, 0), 2)
+    assert warning not in move(brokers, name, "cutover", "copies-only", "--back") + caplog.text
+    write(target, name, "abc")
+    create_group(target, "classic", name, (name, 0), 6)
+    assert warning in move(brokers, name, "cutover", name, "--back", "--dry-run") + caplog.text
+    move((target, source), name, "run", "--once")
+    caplog.clear()
+    output = move(brokers, name, "cutover", name, "--back") + caplog.text
+    assert "from 6 to 5" in output
+    assert warning not in output
+
+
 def write_with_hidden_end(broker, topic):
     """Two committed records, and four offsets with markers and aborted records."""
     producer = Producer(broker, topic)

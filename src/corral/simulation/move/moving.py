@@ -31,6 +31,8 @@ class Move(Story):
         super().__init__(world)
         self._runner = Runner(self.terminal)
         self._has_begun = False
+        self._returned_early: set[str] = set()
+        """The groups that were warned that a later move back repeats records."""
 
     async def play(self) -> None:
         """See the base class."""
@@ -60,9 +62,8 @@ class Move(Story):
             await self._move_back(RunOptions(_MOVE, lasting, refresh_s=2.0))
         for consumer in self.consumers:
             has_aborted = scenario.faults and (scenario.moves_back or not scenario.keeps_offsets)
-            await consumer.check(
-                old.logs[READ] + self.new.logs[READ], may_repeat=has_aborted and not consumer.reads_committed
-            )
+            may_repeat = (has_aborted and not consumer.reads_committed) or consumer.group in self._returned_early
+            await consumer.check(old.logs[READ] + self.new.logs[READ], may_repeat=may_repeat)
 
     async def _move_back(self, options: RunOptions) -> None:
         old, new = self.old, self.new
@@ -122,6 +123,8 @@ class Move(Story):
         async def cut_over(old: CopyClient, new: CopyClient) -> tuple[int, list[str]]:
             cutover = Cutover(old, new, _MOVE, ["*"], back=back)
             group, steps = await cutover.prepare(consumer.group, force=False)
+            if steps[0].is_ahead:
+                self._returned_early.add(consumer.group)
             await cutover.commit(group, steps)
             return steps[0].after, await cutover.warnings(group, steps)
 

@@ -26,7 +26,7 @@ from corral.move.state import Loss
 T = TopicPartition("t", 0)
 COPIES = OffsetMap()
 COPIES.add([CopiedRange(10, 0, 5), CopiedRange(15, 8, 5)], 20)
-OLD, NEW = Side("old", {T: (10, 30)}, {}), Side("new", {T: (2, 16)}, {T: COPIES})
+OLD, NEW = Side("old", {T: (10, 30)}, {}), Side("new", {T: (2, 16)}, {T: COPIES}, {"t"})
 LOST = Evidence(deleted={"m": [Loss(T, range(5, 10))]})
 
 

@@ -41,7 +41,7 @@ from corral.move.cutover_decisions import (
 from corral.move.losses import find_deleted, positions_of
 from corral.move.opposite import READERS, find_covered, read_opposite
 from corral.move.own_losses import find_unbegun_losses
-from corral.move.state import topics_given_at
+from corral.move.state import ordinary_topics, topics_given_at
 from corral.move.streams import read_internal_topics
 
 if TYPE_CHECKING:
@@ -112,12 +112,14 @@ class Cutover:
         back = await read_opposite(self._source, self._target)
         entered = await read_topics(self.entering, read)
         ends = await read_ends(self.entering, entered.values(), committed=False)
+        created: set[str] = set()
         if self._is_back:
             forth, back = back, forth
+            created = ordinary_topics((await self._target.call(read_state)).entries, self._name)
         return Observed(
             self._name,
             replace(group, others=group.others | (internal - topics.keys())),
-            Side(self.leaving.address, left_ends, back, _writable(topics)),
+            Side(self.leaving.address, left_ends, back, _writable(topics), created),
             Side(self.entering.address, ends, forth, _writable(entered)),
             is_back=self._is_back,
             internal=internal,

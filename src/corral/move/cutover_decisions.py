@@ -7,7 +7,7 @@ functions here also name the offsets to search.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.copying.errors import CopyError
 from corral.move.checkpoints.ranges import OffsetMap
@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     from corral.kafka.copying.move_state import Entries
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.state import Loss
+
+_PARTITIONS_SHOWN: Final = 5
 
 
 class NotYetError(Exception):
@@ -51,6 +53,8 @@ class Side(NamedTuple):
     """What was copied to it from the other one."""
     writable: Container[str] = ()
     """The topics that are open to its producers."""
+    created: Container[str] = ()
+    """The topics whose records before the first copy cannot be older than the move. Only known for a return."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -239,7 +243,8 @@ def ahead_of_copies(observed: Observed) -> list[TopicPartition]:
 def between_copies(side: Side, partition: TopicPartition, offsets: range) -> list[range]:
     """The parts of these offsets that may have own records, according to the checkpoints."""
     copies = side.copies.get(partition, OffsetMap())
-    gaps = (*copies.gaps, (copies.target_end, offsets.stop))
+    early = [(0, copies.target_start)] if partition.topic in side.created else []
+    gaps = (*early, *copies.gaps, (copies.target_end, offsets.stop))
     return [part for start, stop in gaps if (part := range(max(start, offsets.start), min(stop, offsets.stop)))]
 
 
@@ -300,14 +305,29 @@ def _check_own_losses(observed: Observed, losses: Iterable[Loss]) -> list[str]:
 def _check_ahead(observed: Observed, evidence: Evidence, steps: Iterable[Step]) -> list[str]:
     """Only warns if there is no move back, because there may never be one."""
     ahead = [step.partition for step in steps if step.is_ahead]
-    name, entering = observed.group.name, observed.entering.address
-    message = f"{name} has read records of {', '.join(map(str, ahead))} that {entering} lacks"
-    if any(partition.topic in evidence.given_topics for partition in ahead):
+    name, entering, writable = observed.group.name, observed.entering.address, observed.leaving.writable
+    warnings = []
+    # Until its promotion a topic has only copies, which no move back takes.
+    if copies := [partition for partition in ahead if partition.topic not in writable]:
+        warnings.append(f"{name} has read copies in {_listed(copies)} that have no checkpoint yet: it reads them again")
+    own = [partition for partition in ahead if partition.topic in writable]
+    if awaited := [partition for partition in own if partition.topic in evidence.given_topics]:
         raise NotYetError(
-            f"{message}: wait until the move {_direction(observed)} has copied them. With --force the group returns"
-            " now, and reads them again once they are copied"
+            f"{name} has read records of {_listed(awaited)} that {entering} lacks: wait until the move"
+            f" {_direction(observed)} has copied them, and start it again if it has ended. With --force the group"
+            " returns now, and reads them again once they are copied"
         )
-    return [f"{message}: if you copy them back later, it reads them again"] if ahead else []
+    if own:
+        warnings.append(
+            f"{name} has read records of {_listed(own)} that {entering} lacks:"
+            " if you copy them back later, it reads them again"
+        )
+    return warnings
+
+
+def _listed(partitions: Sequence[TopicPartition]) -> str:
+    rest = len(partitions) - _PARTITIONS_SHOWN
+    return ", ".join(map(str, partitions[:_PARTITIONS_SHOWN])) + (f" and {rest} more" if rest > 0 else "")
 
 
 def _direction(observed: Observed) -> str:

@@ -865,6 +865,40 @@ def test_a_returning_group_has_read_records_that_are_not_copied_back(brokers, ca
     assert warning not in output
 
 
+def test_a_returning_group_and_own_records_before_the_first_copy(brokers, caplog):
+    source, target = brokers
+    name = "first"
+    source.create_topic(name)
+    move(brokers, name, "run", "--once")
+    write(target, name, "abc")
+    write(source, name, range(2))
+    move(brokers, name, "run", "--once")
+    create_group(target, "classic", name, (name, 0), 5)
+    assert "reads them again" in move(brokers, name, "cutover", name, "--back") + caplog.text
+    create_group(target, "classic", "behind", (name, 0), 1)
+    assert "has not read all records" in move(brokers, name, "cutover", "behind", "--back", status=1)
+
+
+def test_a_returning_group_waits_for_a_move_back_only_after_the_promotion(brokers, caplog):
+    source, target = brokers
+    name = "unpromoted"
+    source.create_topic(name)
+    write(source, name, range(4))
+    move(brokers, name, "run", "--once", "--keep-offsets")
+    move((target, source), name, "run", "--once")
+    # As after a run that was killed between its copies and their checkpoint.
+    copied = {partitions.TopicPartition(name, 0): range(2)}
+    call(target, partial(same_offsets.write_checkpoints, move=name, copied=copied))
+    create_group(target, "classic", name, (name, 0), 4)
+    assert "no checkpoint yet" in move(brokers, name, "cutover", name, "--back", "--dry-run") + caplog.text
+    move(brokers, name, "run", "--once", "--keep-offsets")
+    assert "from 4 to 4" in move(brokers, name, "cutover", name, "--back", "--dry-run")
+    move(brokers, name, "promote")
+    write(target, name, "abc")
+    create_group(target, "classic", name, (name, 0), 7)
+    assert "start it again if it has ended" in move(brokers, name, "cutover", name, "--back", status=1)
+
+
 def write_with_hidden_end(broker, topic):
     """Two committed records, and four offsets with markers and aborted records."""
     producer = Producer(broker, topic)

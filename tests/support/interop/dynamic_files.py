@@ -39,10 +39,10 @@ class BothKinds(WrittenMembers):
         self.kinds = dict(enumerate(layout, 1))
         self.apaches: dict[int, ApacheFromFile] = {}
 
-    async def start(self, *sids: int) -> None:
+    async def launch(self, *sids: int) -> None:
         for sid in sids:
             if self.kinds[sid] == "C":
-                await super().start(sid)
+                await super().launch(sid)
             else:
                 self.write_once(sid)
                 self.apaches[sid] = apache = ApacheFromFile(self.file(sid), self.ports[sid])

@@ -27,10 +27,10 @@ class Mixed(Members):
         self.kinds = dict(enumerate(layout + observers, 1))
         self.apaches: dict[int, ApacheServer] = {}
 
-    async def start(self, *sids: int) -> None:
+    async def launch(self, *sids: int) -> None:
         for sid in sids:
             if self.kinds[sid] == "C":
-                await super().start(sid)
+                await super().launch(sid)
             else:
                 self._start_apache(sid)
 

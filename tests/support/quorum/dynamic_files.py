@@ -68,7 +68,7 @@ class WrittenMembers(Members):
     def config(self, sid: int) -> ServerConfig:
         return read(self.file(sid), arguments=(), environment={}).config
 
-    async def start(self, *sids: int) -> None:
+    async def launch(self, *sids: int) -> None:
         for sid in sids:
             self.write_once(sid)
             self.peers[sid] = peer = make_peer(self.config(sid), self.machines.get(sid))

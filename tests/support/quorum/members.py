@@ -28,8 +28,18 @@ class Members:
         free = [port for port in free_ports(4 * len(self.ensemble.members)) if port not in taken]
         self.ports: dict[int, int] = dict(zip(self.ensemble.members, free, strict=False))
         self.peers: dict[int, Peer] = {}
+        self._is_new = True
 
     async def start(self, *sids: int) -> None:
+        """A new ensemble serves before its last member has joined, but bears no fault until then. So wait for all."""
+        is_new, self._is_new = self._is_new, False
+        await self.launch(*sids)
+        # Of two members, either both join or none.
+        if is_new and len(sids) > 2:
+            await Members.serving(self)
+
+    async def launch(self, *sids: int) -> None:
+        """Start members, and wait for no leader."""
         for sid in sids:
             properties = {
                 "dataDir": str(self.directory / str(sid)),

@@ -35,7 +35,7 @@ class ConfiguredMembers(Members):
         }
         self.peers[sid] = make_peer(from_properties({**places, **lines, **SETTINGS, **self.settings}))
 
-    async def start(self, *sids: int) -> None:
+    async def launch(self, *sids: int) -> None:
         for sid in sids:
             self.make(sid)
             await self.peers[sid].start()

@@ -67,7 +67,7 @@ async def test_members_at_ipv6_addresses(tmp_path: Path) -> None:
 class DeafAtFirstAddress(Members):
     """Members of which each has two addresses, and the first is not reached, as if that network were down."""
 
-    async def start(self, *sids: int) -> None:
+    async def launch(self, *sids: int) -> None:
         for sid in sids:
             properties = {
                 "dataDir": str(self.directory / str(sid)),

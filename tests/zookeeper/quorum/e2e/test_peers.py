@@ -230,7 +230,7 @@ async def test_without_a_quorum_nobody_serves(tmp_path: Path) -> None:
 
 async def test_observers_serve_and_do_not_count(tmp_path: Path) -> None:
     async with members(tmp_path, 3, observers=2) as them:
-        await them.start(1, 4, 5)
+        await them.launch(1, 4, 5)
         with pytest.raises(corral.ConnectionLoss):
             await corral.connect(them.hosts(), connect_timeout=0.5).start()
         await them.start(2, 3)

@@ -153,7 +153,7 @@ async def test_weights_decide(tmp_path: Path) -> None:
     """One that weighs three serves alone; two that weigh one each do not; who weighs nothing never leads."""
     async with members(tmp_path, 4) as them:
         grouped(them, {1: {1, 2, 3, 4}}, {1: 3, 2: 1, 3: 1, 4: 0})
-        await them.start(4, 3, 2)
+        await them.launch(4, 3, 2)
         await them.start(1)
         leaders = await led_by(them)
         assert set(leaders.values()) <= {1, 2, 3}

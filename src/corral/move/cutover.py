@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from corral.kafka.copying.errors import CopyError
 from corral.kafka.copying.group_offsets import commit, describe_unseen_groups, read_groups
 from corral.kafka.copying.inventory import read_cluster, read_ends, read_topics
-from corral.kafka.copying.reading import find_other, read_state
+from corral.kafka.copying.reading import find_other, find_unstable, read_state
 from corral.kafka.copying.topic_settings import COPIED_BY
 from corral.kafka.protocol.partitions import LATEST
 from corral.move.aborted_copies import describe_aborted_copies
@@ -18,7 +18,7 @@ from corral.move.checkpoints.bindings import describe_conflict, find_contradicti
 from corral.move.checkpoints.cutovers import read_cutover_offsets, write_cutover_offsets
 from corral.move.checkpoints.ranges import OffsetMap
 from corral.move.checkpoints.topic import copied_until_of, read_progress
-from corral.move.copy.loop_prevention import moves_from
+from corral.move.copy.loop_prevention import LoopPrevention, moves_from
 from corral.move.cutover_decisions import (
     Evidence,
     Observed,
@@ -35,6 +35,7 @@ from corral.move.cutover_decisions import (
     needs_cutover,
     offsets_at_risk,
     skipped_offsets,
+    stable_ends,
     state_offsets,
     unread_offsets,
 )
@@ -153,6 +154,7 @@ class Cutover:
             own_losses=await find_unbegun_losses(leaving, entering, entries, behind, READERS) if behind else (),
             left_behind=min(await self._find_uncopied(observed, unread_offsets(observed)), default=None),
             uncopied_state=min(await self._find_uncopied(observed, state_offsets(observed)), default=None),
+            unstable=await self._find_unstable(stable_ends(observed)),
             read_uncopied=read_uncopied,
             given_topics={topic for topics in given.values() for topic in topics},
             high_watermarks=await leaving.call(lambda client: client.offsets(ahead, LATEST)) if ahead else {},
@@ -166,6 +168,13 @@ class Cutover:
         covered = {*own, *(doubt.partition for doubt in doubts)}
         gaps = {each: between_copies(side, each, span) for each, span in offsets.items() if each not in covered}
         return covered.union(await _find_own(self.leaving, side, gaps))
+
+    async def _find_unstable(self, ends: Mapping[TopicPartition, int]) -> TopicPartition | None:
+        async def find(client: CopyClient) -> TopicPartition | None:
+            loop_prevention = LoopPrevention(client, self.entering, (await self.entering.metadata()).cluster_id)
+            return await find_unstable(client, loop_prevention, ends)
+
+        return await self.leaving.call(find) if ends else None
 
     async def warnings(self, group: Group, steps: Sequence[Step]) -> list[str]:
         """What the user has to know before the group's consumers start again. Raises ClientError, CopyError."""

@@ -78,6 +78,12 @@ class Observed:
         return {partition: offset for partition, offset in self.group.offsets.items() if partition not in self.moved}
 
     @property
+    def without_offset(self) -> list[TopicPartition]:
+        """The partitions of the group's topics in which it has committed nothing."""
+        topics = {topic for topic, _ in self.group.offsets}
+        return [each for each in sorted(self.leaving.ends) if each.topic in topics and each not in self.group.offsets]
+
+    @property
     def abandons_records(self) -> bool:
         """Whether the user gives up what only the left cluster has."""
         return self.is_back and self.is_forced
@@ -98,6 +104,8 @@ class Evidence:
     """A partition with an own record among :func:`unread_offsets`."""
     uncopied_state: TopicPartition | None = None
     """The same among :func:`state_offsets`."""
+    unstable: TopicPartition | None = None
+    """A partition with an own record after :func:`stable_ends`."""
     read_uncopied: Container[TopicPartition] = ()
     """The partitions with an own record among :func:`consumed_offsets`."""
     given_topics: Container[str] = ()
@@ -152,6 +160,13 @@ def decide(observed: Observed, evidence: Evidence) -> Decision:
             f"{evidence.uncopied_state} has state of {name} that {entering} lacks:"
             f" copy it with `{command}`, or leave the topic out with --topic"
         )
+    if evidence.unstable is not None:
+        raise NotYetError(
+            f"{evidence.unstable} is being written at {leaving}, or has records in or behind an open transaction, and"
+            f" {entering} lacks them: wait until the transaction has ended"
+        )
+    if unknown := [partition for partition in observed.without_offset if range(*observed.leaving.ends[partition])]:
+        warnings.append(f"{name} has no offset in {_listed(unknown)}: with auto.offset.reset=latest it skips records")
     steps: list[Step] = []
     passed: dict[TopicPartition, list[range]] = {}
     created = _created(observed, evidence)
@@ -184,25 +199,26 @@ def check_doubts(observed: Observed, doubts: Sequence[Loss]) -> list[str]:
 
 
 def unread_offsets(observed: Observed) -> dict[TopicPartition, range]:
-    """What a returning group has not read of the partitions that no move copies back."""
+    """What a returning group has not read of the partitions that no move copies back: all, if it has no offset."""
     if not observed.is_back or observed.abandons_records:
         return {}
     ends = observed.leaving.ends
+    offsets = {each: offset for each, offset in observed.group.offsets.items() if each in observed.leaving.copies}
     return {
         partition: range(max(offset, ends[partition][0]), ends[partition][1])
-        for partition, offset in observed.group.offsets.items()
-        if partition in ends and partition in observed.leaving.copies and partition not in observed.entering.copies
+        for partition, offset in (offsets | dict.fromkeys(observed.without_offset, 0)).items()
+        if partition in ends and partition not in observed.entering.copies
     }
 
 
 def consumed_offsets(observed: Observed) -> dict[TopicPartition, range]:
-    """What it has read of those partitions."""
-    ends = observed.leaving.ends
-    return {
-        partition: range(ends[partition][0], min(unread.start, unread.stop))
-        for partition, unread in unread_offsets(observed).items()
-        if partition not in observed.moved
-    }
+    """What it has read of those partitions. A cutover has led it past records that may be older than the move."""
+    side, moving, consumed = observed.leaving, observed.moving, {}
+    for partition, unread in unread_offsets(observed).items():
+        if partition in moving:
+            start = 0 if partition.topic in side.created else side.copies[partition].target_start
+            consumed[partition] = range(max(start, side.ends[partition][0]), min(unread.start, unread.stop))
+    return consumed
 
 
 def state_offsets(observed: Observed) -> dict[TopicPartition, range]:
@@ -215,6 +231,12 @@ def state_offsets(observed: Observed) -> dict[TopicPartition, range]:
         for partition, (first, end) in sorted(observed.leaving.ends.items())
         if partition.topic in observed.internal and not observed.abandons_records
     }
+
+
+def stable_ends(observed: Observed) -> dict[TopicPartition, int]:
+    """Where the searches for unread records and state end. An open transaction hides all later records from them."""
+    searched = unread_offsets(observed) | state_offsets(observed)
+    return {each: offsets.stop for each, offsets in searched.items() if each.topic in observed.leaving.writable}
 
 
 def offsets_at_risk(observed: Observed) -> dict[TopicPartition, int]:
@@ -243,8 +265,7 @@ def ahead_of_copies(observed: Observed) -> list[TopicPartition]:
 def between_copies(side: Side, partition: TopicPartition, offsets: range) -> list[range]:
     """The parts of these offsets that may have own records, according to the checkpoints."""
     copies = side.copies.get(partition, OffsetMap())
-    early = [(0, copies.target_start)] if partition.topic in side.created else []
-    gaps = (*early, *copies.gaps, (copies.target_end, offsets.stop))
+    gaps = ((0, copies.target_start), *copies.gaps, (copies.target_end, offsets.stop))
     return [part for start, stop in gaps if (part := range(max(start, offsets.start), min(stop, offsets.stop)))]
 
 

@@ -73,12 +73,12 @@ async def make_plan(
     target: CopyClient,
     patterns: Collection[str],
     *,
-    is_begun: bool = False,
+    begun: Collection[str] = (),
     created: Collection[str] = (),
 ) -> Plan:
     """Compare both clusters. Raises ClientError, CopyError.
 
-    ``is_begun``: records at the target may come from an earlier run. ``created`` has the topics that it created.
+    ``begun`` has the topics that an earlier run may have copied to, and ``created`` those that it created.
     """
     topics = await with_real_rules(source, await read_topics(source, patterns))
     # Before the offsets, so that those of a deleted topic are never bound to its successor.
@@ -87,9 +87,10 @@ async def make_plan(
     topics = {name: topic for name, topic in topics.items() if TopicPartition(name, 0) in ends}
     plan = Plan(topics, ends, await read_topics(target, topics), identities=identities)
     plan.warnings += describe_absent(source.address, patterns, topics)
-    written = {} if is_begun else await read_ends(target, plan.existing.values())
+    unbegun = [topic for name, topic in plan.existing.items() if name not in begun]
+    written = await read_ends(target, unbegun, or_deleted=True) if unbegun else {}
     for name in sorted({topic for (topic, _), (first, end) in written.items() if end > first}):
-        plan.warnings.append(f"{name} has records at the target already; the copies come after them")
+        plan.warnings.append(f"{name} has records at the target already; the copies come after them, and so do groups")
     await _plan_new(plan, target, [topic for name, topic in topics.items() if name not in plan.existing])
     for name, there in plan.existing.items():
         _plan_existing(plan, topics[name], there, is_created=name in created)

@@ -879,6 +879,51 @@ def test_a_returning_group_and_own_records_before_the_first_copy(brokers, caplog
     assert "has not read all records" in move(brokers, name, "cutover", "behind", "--back", status=1)
 
 
+def test_a_returning_group_has_not_read_a_partition_without_an_offset(brokers, caplog):
+    source, target = brokers
+    name = "uncommitted"
+    source.create_topic(name, 2)
+    move(brokers, name, "run", "--once")
+    create_group(target, "classic", name, (name, 1), 0)
+    assert "has no offset" not in move(brokers, name, "cutover", name, "--back", "--dry-run") + caplog.text
+    write(target, name, "abc")
+    assert f"has not read all records of {name}-0" in move(brokers, name, "cutover", name, "--back", status=1)
+    move((target, source), name, "run", "--once")
+    assert f"has no offset in {name}-0" in move(brokers, name, "cutover", name, "--back") + caplog.text
+
+
+def test_a_returning_group_and_records_behind_an_open_transaction(brokers):
+    source, target = brokers
+    name = "unstable"
+    source.create_topic(name)
+    move(brokers, name, "run", "--once")
+    create_group(target, "classic", name, (name, 0), 0)
+    producer = Producer(target, name)
+    write(target, name, "ab", producer)
+    write(target, name, "c")
+    assert "open transaction" in move(brokers, name, "cutover", name, "--back", status=1)
+    assert "from 0 to 0" in move(brokers, name, "cutover", name, "--back", "--force", "--dry-run")
+    producer.abort_transaction()
+    wait_until(lambda: end_of(target, name) == 4)
+    assert "has not read all records" in move(brokers, name, "cutover", name, "--back", status=1)
+
+
+def test_records_that_are_older_than_the_move(brokers, caplog):
+    source, target = brokers
+    name, warning = "older", "older-late has records at the target already"
+    source.create_topic(name)
+    move(brokers, name, "run", "--once")
+    late = ("--topic", "older-late")
+    for broker in brokers:
+        broker.create_topic("older-late")
+        write(broker, "older-late", "abc")
+    assert warning in move(brokers, name, "plan", *late)
+    assert warning in move(brokers, name, "run", "--once", *late) + caplog.text
+    assert warning not in move(brokers, name, "plan", *late)
+    create_group(target, "classic", name, ("older-late", 0), 1)
+    assert "has not read all records" in move(brokers, name, "cutover", name, "--back", *late, status=1)
+
+
 def test_a_returning_group_waits_for_a_move_back_only_after_the_promotion(brokers, caplog):
     source, target = brokers
     name = "unpromoted"

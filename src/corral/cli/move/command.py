@@ -31,7 +31,7 @@ from corral.move.estimate import make_estimate
 from corral.move.plan import make_plan
 from corral.move.quotas import fetch_quotas
 from corral.move.refresh.model import RunOptions
-from corral.move.state import NEEDS_READ_COMMITTED, suspended_rules
+from corral.move.state import NEEDS_READ_COMMITTED, begun_topics, suspended_rules
 from corral.move.status import Status
 from corral.move.worker import Worker
 from corral.ops.doctor.machine import in_words
@@ -70,8 +70,9 @@ move.add_command(verify)
 @two_clusters
 async def plan(source: CopyClient, target: CopyClient, patterns: tuple[str, ...], name: str, as_json: bool) -> None:
     """Say what moves, how much it is and how long it takes, and what does not move. Nothing is changed."""
-    created = suspended_rules((await target.call(read_state)).entries, name)
-    found = await make_plan(source, target, patterns, is_begun=bool(await read_progress(target, name)), created=created)
+    entries, _ = await target.call(read_state)
+    begun = begun_topics(entries, name) | {topic for topic, _ in await read_progress(target, name)}
+    found = await make_plan(source, target, patterns, begun=begun, created=suspended_rules(entries, name))
     found.obstacles |= await read_conflicts(source, target, name, found.topics)
     inherited = {
         topic: {key: value for key, value in new.configs.items() if key not in found.topics[topic].settings}

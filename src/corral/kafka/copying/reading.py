@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from corral.kafka.client.reading import fetch
 from corral.kafka.client.reading.events import TruncatedError
-from corral.kafka.client.reading.walking import walk
+from corral.kafka.client.reading.walking import read_chunks, walk
 from corral.kafka.copying.batches import NO_LIMIT, select, transactional_producers
 from corral.kafka.copying.inventory import PROGRESS_TOPIC
 from corral.kafka.copying.move_state import STATE_PARTITION, decode_state
 from corral.kafka.copying.pace import Pace
 from corral.kafka.protocol.partitions import EARLIEST, LATEST, TopicPartition
+from corral.kafka.records.fetched import whole_batches
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Mapping, Sequence
@@ -85,6 +86,25 @@ async def find_uncopied(
                     position = chunk.position
                     if position >= chunk.end and not chunk.deleted:
                         return None
+    return None
+
+
+async def find_unstable(
+    source: CopyClient, loop_prevention: LoopPrevention, stable_ends: Mapping[TopicPartition, int]
+) -> TopicPartition | None:
+    """A partition with later records, committed or not, that are not from the target. Raises ClientError, CopyError."""
+
+    async def other_producers(fetched: fetch.Fetched) -> list[int]:
+        producers = {header.producer_id for _, header in whole_batches(fetched.data) if not header.is_control}
+        copiers = await loop_prevention.returning(fetched.partition.topic, transactional_producers(fetched.data))
+        return list(producers - copiers)
+
+    options = fetch.ReadOptions(await source.offsets(stable_ends, LATEST), only_committed=False)
+    for partition, first in sorted(stable_ends.items()):
+        async with aclosing(read_chunks(source, partition, first, other_producers, options)) as chunks:
+            async for chunk in chunks:
+                if chunk.batches or chunk.deleted:
+                    return partition
     return None
 
 

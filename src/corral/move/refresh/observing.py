@@ -18,7 +18,7 @@ from corral.move.plan import make_plan
 from corral.move.refresh.deciding import chosen_starts, classify, neglected, refusal
 from corral.move.refresh.model import Deleted, Observed, Offsets
 from corral.move.refresh.topic_states import TopicState
-from corral.move.state import Binding, binding_of, bound_starts, open_topics, starts_in, suspended_rules
+from corral.move.state import Binding, begun_topics, binding_of, bound_starts, open_topics, starts_in, suspended_rules
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
@@ -36,8 +36,8 @@ async def observe(
     move = state.options.name
     maps = {} if state.is_started else await read_progress(target, move)
     entries, _ = await read_state(target)
-    is_begun, created = state.is_started or bool(maps), suspended_rules(entries, move)
-    plan = await make_plan(source, target, state.options.patterns, is_begun=is_begun, created=created)
+    begun, created = begun_topics(entries, move) | {topic for topic, _ in maps}, suspended_rules(entries, move)
+    plan = await make_plan(source, target, state.options.patterns, begun=begun, created=created)
     observed = Observed(source.now_s(), source.address, entries, plan, copied_until_of(maps), fetched_ends=fetched_ends)
     if refusal(observed, state):
         return observed

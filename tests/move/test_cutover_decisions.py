@@ -75,6 +75,15 @@ def test_a_returning_group_waits_for_the_first_checkpoint_of_a_move_back():
         decide(back(16), Evidence(read_uncopied={T}, given_topics={"t"}))
 
 
+def test_a_partition_without_an_offset_is_unread():
+    other = TopicPartition("t", 1)
+    observed = replace(back(10), leaving=NEW._replace(ends={**NEW.ends, other: (5, 5)}))
+    with pytest.raises(NotYetError, match="has not read them"):
+        decide(observed, Evidence(own_losses=[Loss(other, range(5))]))
+    assert decide(observed, Evidence(high_watermarks={other: 5})).warnings == []
+    assert "has no offset in t-1" in decide(observed, Evidence(high_watermarks={other: 6})).warnings[0]
+
+
 def test_only_an_unforced_return_searches_for_records_that_stay_behind():
     assert between_copies(NEW, T, unread_offsets(back(6))[T]) == [range(6, 8), range(13, 16)]
     assert unread_offsets(forth(13)) == unread_offsets(replace(back(6), is_forced=True)) == {}

@@ -25,6 +25,7 @@ from corral.move.cutover_decisions import (
     Side,
     ahead_of_copies,
     among_kept,
+    among_writable,
     before_own,
     behind_start,
     between_copies,
@@ -144,7 +145,9 @@ class Cutover:
         entries = (await entering.call(read_state)).entries
         positions = {move: positions_of(entries, move, copied_until_of(maps)) for move, maps in progress.items()}
         keeping = await entering.call(partial(moves_from, other_id=leaving_id, keeping_offsets=True))
-        behind, ahead = {topic for topic, _ in behind_start(observed)}, ahead_of_copies(observed)
+        behind = {topic for topic, _ in behind_start(observed)}
+        asked = ahead_of_copies(observed) + observed.without_offset
+        unread = among_writable(observed.leaving, unread_offsets(observed))
         read_uncopied = await self._find_uncopied(observed, consumed_offsets(observed))
         given = topics_given_at(entries, {topic for topic, _ in read_uncopied}, leaving_id)
         return Evidence(
@@ -152,12 +155,12 @@ class Cutover:
             keeps_offsets=self._name in keeping,
             deleted={move: await find_deleted(leaving, positions[move], observed.leaving.ends) for move in positions},
             own_losses=await find_unbegun_losses(leaving, entering, entries, behind, READERS) if behind else (),
-            left_behind=min(await self._find_uncopied(observed, unread_offsets(observed)), default=None),
+            left_behind=min(await self._find_uncopied(observed, unread), default=None),
             uncopied_state=min(await self._find_uncopied(observed, state_offsets(observed)), default=None),
             unstable=await self._find_unstable(stable_ends(observed)),
             read_uncopied=read_uncopied,
             given_topics={topic for topics in given.values() for topic in topics},
-            high_watermarks=await leaving.call(lambda client: client.offsets(ahead, LATEST)) if ahead else {},
+            high_watermarks=await leaving.call(lambda client: client.offsets(asked, LATEST)) if asked else {},
         )
 
     async def _find_uncopied(self, observed: Observed, offsets: Mapping[TopicPartition, range]) -> set[TopicPartition]:

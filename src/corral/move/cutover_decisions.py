@@ -84,6 +84,11 @@ class Observed:
         return [each for each in sorted(self.leaving.ends) if each.topic in topics and each not in self.group.offsets]
 
     @property
+    def unread_from(self) -> dict[TopicPartition, int]:
+        """Where the unread records begin in each partition that has not moved before."""
+        return self.moving | dict.fromkeys(self.without_offset, 0)
+
+    @property
     def abandons_records(self) -> bool:
         """Whether the user gives up what only the left cluster has."""
         return self.is_back and self.is_forced
@@ -111,7 +116,7 @@ class Evidence:
     given_topics: Container[str] = ()
     """Those of their topics that a move back was given."""
     high_watermarks: Mapping[TopicPartition, int] = field(default_factory=dict)
-    """Of the partitions that are :func:`ahead_of_copies`."""
+    """Of the partitions that are :func:`ahead_of_copies`, or without an offset."""
 
 
 class Decision(NamedTuple):
@@ -165,7 +170,8 @@ def decide(observed: Observed, evidence: Evidence) -> Decision:
             f"{evidence.unstable} is being written at {leaving}, or has records in or behind an open transaction, and"
             f" {entering} lacks them: wait until the transaction has ended"
         )
-    if unknown := [partition for partition in observed.without_offset if range(*observed.leaving.ends[partition])]:
+    ends = observed.leaving.ends
+    if unknown := [each for each in observed.without_offset if evidence.high_watermarks[each] > ends[each][0]]:
         warnings.append(f"{name} has no offset in {_listed(unknown)}: with auto.offset.reset=latest it skips records")
     steps: list[Step] = []
     passed: dict[TopicPartition, list[range]] = {}
@@ -235,15 +241,15 @@ def state_offsets(observed: Observed) -> dict[TopicPartition, range]:
 
 def stable_ends(observed: Observed) -> dict[TopicPartition, int]:
     """Where the searches for unread records and state end. An open transaction hides all later records from them."""
-    searched = unread_offsets(observed) | state_offsets(observed)
-    return {each: offsets.stop for each, offsets in searched.items() if each.topic in observed.leaving.writable}
+    searched = among_writable(observed.leaving, unread_offsets(observed) | state_offsets(observed))
+    return {partition: offsets.stop for partition, offsets in searched.items()}
 
 
 def offsets_at_risk(observed: Observed) -> dict[TopicPartition, int]:
     """The group's offsets in the partitions where a move may have lost records. After a cutover it would see no gap."""
     return {
         partition: offset
-        for partition, offset in observed.moving.items()
+        for partition, offset in observed.unread_from.items()
         if not observed.abandons_records and (not observed.is_back or partition in observed.entering.copies)
     }
 
@@ -253,7 +259,7 @@ def behind_start(observed: Observed) -> dict[TopicPartition, int]:
     if not observed.is_back or observed.abandons_records:
         return {}
     ends = observed.leaving.ends
-    return {each: offset for each, offset in observed.moving.items() if each in ends and offset < ends[each][0]}
+    return {each: offset for each, offset in observed.unread_from.items() if each in ends and offset < ends[each][0]}
 
 
 def ahead_of_copies(observed: Observed) -> list[TopicPartition]:
@@ -267,6 +273,11 @@ def between_copies(side: Side, partition: TopicPartition, offsets: range) -> lis
     copies = side.copies.get(partition, OffsetMap())
     gaps = ((0, copies.target_start), *copies.gaps, (copies.target_end, offsets.stop))
     return [part for start, stop in gaps if (part := range(max(start, offsets.start), min(stop, offsets.stop)))]
+
+
+def among_writable(side: Side, offsets: Mapping[TopicPartition, range]) -> dict[TopicPartition, range]:
+    """Leaves out topics that are not promoted. They have only copies, even after their last checkpoint."""
+    return {partition: span for partition, span in offsets.items() if partition.topic in side.writable}
 
 
 def among_kept(side: Side, offsets: Mapping[TopicPartition, range]) -> dict[TopicPartition, range]:

@@ -90,7 +90,7 @@ async def make_plan(
     unbegun = [topic for name, topic in plan.existing.items() if name not in begun]
     written = await read_ends(target, unbegun, or_deleted=True) if unbegun else {}
     for name in sorted({topic for (topic, _), (first, end) in written.items() if end > first}):
-        plan.warnings.append(f"{name} has records at the target already; the copies come after them, and so do groups")
+        plan.warnings.append(f"{name} has records at the target already; the copies come after them")
     await _plan_new(plan, target, [topic for name, topic in topics.items() if name not in plan.existing])
     for name, there in plan.existing.items():
         _plan_existing(plan, topics[name], there, is_created=name in created)

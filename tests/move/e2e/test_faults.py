@@ -934,6 +934,8 @@ def test_a_returning_group_waits_for_a_move_back_only_after_the_promotion(broker
     # As after a run that was killed between its copies and their checkpoint.
     copied = {partitions.TopicPartition(name, 0): range(2)}
     call(target, partial(same_offsets.write_checkpoints, move=name, copied=copied))
+    create_group(target, "classic", name, (name, 0), 1)
+    assert "from 1 to 1" in move(brokers, name, "cutover", name, "--back", "--dry-run")
     create_group(target, "classic", name, (name, 0), 4)
     assert "no checkpoint yet" in move(brokers, name, "cutover", name, "--back", "--dry-run") + caplog.text
     move(brokers, name, "run", "--once", "--keep-offsets")

@@ -120,7 +120,8 @@ class Requests:
         producer_id += self.chance.choice([0, 0, 0, 1000])
         version = self.chance.choice([1, 3, 4])
         request = transactions.InitProducerIdRequest(transactional_id=name)
-        request.transaction_timeout_ms = self.chance.choice([60_000, 60_000, 60_000, 0, 10**9])
+        # Longer than the test: Apache's broker can hold a response for a minute, and expires transactions later.
+        request.transaction_timeout_ms = self.chance.choice([600_000, 600_000, 600_000, 0, 10**9])
         # Apache's broker would abort an open transaction, and then refuse the producer.
         if version >= 3 and name not in self.open and self.chance.choice([True, False]):
             request.producer_id, request.producer_epoch = producer_id, epoch

@@ -32,6 +32,7 @@ NOT_IMPORTED = ("corral.__main__", "corral.testing.plugin", "corral.timeline.ice
 LIMIT_S = 180
 QUICK_COMPILER = f"""sh -c 'exec {os.environ.get("CC", "cc")} "$@" -O0 -g0' cc"""
 """Optimizing takes most of the time of a build, and all other tests use the optimized extension."""
+_OF_THE_TESTS = ("PYTHONPATH", "CORRAL_TIMEOUT_SCALE")
 
 
 class Installation:
@@ -41,7 +42,7 @@ class Installation:
         self.directory = directory
         self.bin = directory / "venv" / "bin"
         self.used = set()
-        self.environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
+        self.environment = {name: value for name, value in os.environ.items() if name not in _OF_THE_TESTS}
 
     def run(self, *command, stdin="", status=0) -> str:
         done = subprocess.run(

@@ -4,18 +4,14 @@ from __future__ import annotations
 
 import ast
 import re
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.support.waiting import SHORTEST_S
-from tests.timeouts import TIMEOUTS
 
 TESTS = Path(__file__).parents[1]
-SOURCE = TESTS.parent / "src" / "corral"
 WITH_OUTSIDE_PROGRAMS = {"interop", "crosscheck", "released"}
 POLL_MAX_S = 0.2
 """Up to this, a wait is taken for the pause of a loop that polls."""
@@ -34,9 +30,6 @@ FOREIGN_LIMIT = re.compile(
     r"|(?:LIMIT_S = |(?:limit|timeout) += (?=\d+ \* time\.Second))[12]?\d\b"
 )
 """A limit under 30 s in a program in another language."""
-CONSTANT = re.compile(r"^(\w+_(M?)S)(?:: Final)? = ([\d_.]+)$", re.MULTILINE)
-TIMEOUT_NAME = re.compile(r"(?:TIMEOUT|PATIENCE|LIMIT|SESSION|CONNECT)_M?S$")
-TIMEOUT_ARGUMENT = re.compile(r"(?:timeout\w*(?:\(|=|: [\w |]+ = )|wait_or_kill, |\.join\()(?:min\()?(\w+)")
 
 
 def short_waits(source: str, poll_max_s: float = POLL_MAX_S) -> Iterator[int]:
@@ -72,34 +65,3 @@ def test_no_program_in_another_language_has_a_short_limit() -> None:
 def test_a_wait_counts_only_on_the_real_clock(mark: str, lines: list[int]) -> None:
     source = f"pytestmark = pytest.mark.virtual_time\n@pytest.mark.{mark}\ndef test():\n    time.sleep({1})\n"
     assert list(short_waits(source)) == lines
-
-
-def short_timeouts(source: str) -> Iterator[str]:
-    """The constants under 30 s that are named or passed as timeouts."""
-    for name, is_ms, value in CONSTANT.findall(source):
-        is_short = float(value) < SHORTEST_S * (1000 if is_ms else 1)
-        if is_short and (TIMEOUT_NAME.search(name) or name in TIMEOUT_ARGUMENT.findall(source)):
-            yield name
-
-
-def test_each_short_timeout_of_corral_is_raised_or_known_to_be_harmless() -> None:
-    found = {
-        f"{'.'.join(path.relative_to(SOURCE).with_suffix('').parts)}:{name}"
-        for path in SOURCE.rglob("*.py")
-        if not path.is_relative_to(SOURCE / "simulation")
-        for name in short_timeouts(path.read_text("utf-8"))
-    }
-    harmless = {timeout for kind, timeouts in TIMEOUTS.items() if kind != "raised" for timeout in timeouts}
-    assert found - set(TIMEOUTS["raised"]) == harmless, "see tests/timeouts.toml"
-
-
-@pytest.mark.short_timeouts("client.client:connect.session")
-def test_a_child_process_has_the_raised_timeouts_except_those_that_a_mark_keeps() -> None:
-    program = """
-from corral.client import connect
-from corral.ops.processes.server_status import PROBE_S, ask_status
-defaults = connect.__kwdefaults__
-print(PROBE_S, ask_status.__defaults__[0], defaults["connect_timeout"], defaults["session_timeout"])
-"""
-    printed = subprocess.check_output([sys.executable, "-c", program])
-    assert list(map(float, printed.split())) == [SHORTEST_S, SHORTEST_S, SHORTEST_S, 10]

@@ -16,6 +16,8 @@ import click
 
 from corral.cli.vocabulary import apply_vocabulary
 from corral.ops.errors import OpsError, UsageError
+from corral.system import timeouts
+from corral.system.settings.errors import ConfigError
 from corral.version import __version__
 
 
@@ -183,6 +185,10 @@ def _show_version(context: click.Context, _: click.Parameter, is_wanted: bool) -
 )
 def corral() -> None:
     """Coordination, messages and copies of databases, for the clients and files of ZooKeeper, Kafka and MySQL."""
+    try:
+        timeouts.scale()
+    except ConfigError as error:
+        raise click.UsageError(str(error)) from error
 
 
 def main() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import os
 import sys
 import time
 from collections import Counter
@@ -13,6 +14,7 @@ import click
 
 from corral.cli.output import report_errors
 from corral.system.settings.errors import ConfigError
+from corral.system.timeouts import SCALE_VARIABLE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -130,6 +132,8 @@ def simulate(
     from corral.simulation.zookeeper.scenarios import Given, draw_scenario
     from corral.simulation.zookeeper.series import Series
 
+    # Virtual time needs no longer timeouts, and a seed must give the same run everywhere.
+    os.environ.pop(SCALE_VARIABLE, None)
     mode = "kafka" if kafka else "move" if move else "registries" if registry else ""
     if mode and (servers, observers, clients) != (None, None, None):
         raise click.UsageError(f"--servers, --observers and --clients do not go with --{mode}")

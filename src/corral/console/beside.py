@@ -6,9 +6,10 @@ import asyncio
 import logging
 import os
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from corral.console.channel import Channel
+from corral.system import timeouts
 from corral.system.paired_child import PairedChild, start_child
 
 if TYPE_CHECKING:
@@ -19,8 +20,6 @@ if TYPE_CHECKING:
     from corral.system.settings.console import ConsoleSettings
 
 log = logging.getLogger(__name__)
-
-_END_S: Final = 3.0
 
 
 class ConsoleBeside:
@@ -67,7 +66,7 @@ class ConsoleBeside:
         if self._process is None:
             return
         await self._channel.close()
-        await asyncio.to_thread(self._process.wait_or_kill, _END_S)
+        await asyncio.to_thread(self._process.wait_or_kill, timeouts.stop_s())
 
 
 def _plain(value: object) -> object:

@@ -18,6 +18,7 @@ from corral.console.messaging.brokers import Brokers
 from corral.console.messaging.plan_runner import PlanRunner
 from corral.kafka.client.properties import ClientProperties
 from corral.schemas.collection import Schemas
+from corral.system import timeouts
 from corral.system.net.urls import parse_url
 from corral.system.tls.contexts import client_context
 
@@ -30,11 +31,7 @@ if TYPE_CHECKING:
     from corral.system.net.address import Address
     from corral.system.tls.contexts import Contexts
 
-_CONNECT_S: Final = 5.0
-_RECONNECT_S: Final = 3.0
 _SESSION_S: Final = 30.0
-_LOOK_S: Final = 2.0
-"""The page is shown after this time, also if it is not known yet whether a cluster has brokers."""
 _REPLY_BYTES_MAX: Final = 512 << 20
 """The largest reply: the names of a million children."""
 
@@ -126,7 +123,7 @@ class Cluster:
         if not self._client.state.is_connected:
             # Without this, a page would wait for as long as the session lasts.
             try:
-                async with asyncio.timeout(_RECONNECT_S):
+                async with asyncio.timeout(timeouts.query_s()):
                     await self._client.connected()
             except TimeoutError:
                 raise UnavailableError(f"the coordination service of {self.name} does not answer") from None
@@ -143,7 +140,8 @@ class Cluster:
         if self.place.brokers is not None:
             return True
         try:
-            async with asyncio.timeout(_LOOK_S):
+            # After this time the page is shown, although it is not known yet whether the cluster has brokers.
+            async with asyncio.timeout(timeouts.probe_s()):
                 return bool(await self._find_brokers())
         except (TimeoutError, ConsoleError, client.KeeperError):
             return False
@@ -186,7 +184,7 @@ class Cluster:
         new = client.connect(
             address,
             session_timeout=_SESSION_S,
-            connect_timeout=_CONNECT_S,
+            connect_timeout=timeouts.query_s(),
             max_reply_bytes=_REPLY_BYTES_MAX,
             properties=self.place.client_settings,
         )

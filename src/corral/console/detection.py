@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Final
 from corral.client.session.addresses import parse_hosts
 from corral.console.errors import ConsoleError, UnavailableError
 from corral.console.words import ask_word
+from corral.system import timeouts
 
 if TYPE_CHECKING:
     import ssl
 
-_TIMEOUT_S: Final = 3.0
 _BROKERS_PORT: Final = 9092
 _API_VERSIONS: Final = bytes.fromhex("0000000a 0012 0000 00000001 ffff")
 """Kafka's request of that name, in version 0 with the number 1 and without a client id. Every broker answers it."""
@@ -54,7 +54,7 @@ async def _ask_srvr(host: str, port: int, _: ssl.SSLContext | None) -> bool | No
 async def _ask_api_versions(host: str, port: int, tls: ssl.SSLContext | None) -> bool | None:
     """The controller of a Kafka 4 node responds too, but it has no Metadata API (KIP-919), and serves znodes."""
     try:
-        async with asyncio.timeout(_TIMEOUT_S):
+        async with asyncio.timeout(timeouts.query_s()):
             reader, writer = await asyncio.open_connection(host, port, ssl=tls)
             try:
                 writer.write(_API_VERSIONS)

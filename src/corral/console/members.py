@@ -15,6 +15,7 @@ from urllib.parse import urlencode
 from corral.client.session.addresses import parse_hosts
 from corral.console.errors import ConsoleError, UnavailableError
 from corral.console.words import WORDS, ask_word
+from corral.system import timeouts
 from corral.system.http.client import fetch
 from corral.system.net.address import Address, split_address
 
@@ -24,7 +25,6 @@ if TYPE_CHECKING:
     from corral.client import Client
     from corral.console.channel import Channel
 
-_TIMEOUT_S: Final = 5.0
 _RESPONSE_BYTES_MAX: Final = 256 << 20
 _ANY: Final = ("0.0.0.0", "::", "")
 _ONLY_CORRAL: Final = (
@@ -81,7 +81,11 @@ class Member:
         url = f"{scheme}://{replace(self, port=port).name}/commands/{command}?{urlencode(query)}"
         try:
             response = fetch(
-                url, timeout_s=_TIMEOUT_S, max_bytes=_RESPONSE_BYTES_MAX, context=self.admin_tls, uses_proxy=False
+                url,
+                timeout_s=timeouts.query_s(),
+                max_bytes=_RESPONSE_BYTES_MAX,
+                context=self.admin_tls,
+                uses_proxy=False,
             )
             body = json.loads(response.body)
         except (OSError, ValueError) as error:

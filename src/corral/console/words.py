@@ -6,6 +6,7 @@ import re
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.console.errors import ConsoleError, UnavailableError
+from corral.system import timeouts
 from corral.system.net.address import Address
 from corral.system.net.four_letter_words import send_word
 
@@ -13,14 +14,13 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from ssl import SSLContext
 
-_TIMEOUT_S: Final = 5.0
 _CONNECTION: Final = re.compile(r" /(\[?[^\s\[]+):(\d+)\[\d+\]\((.*)\)")
 
 
 async def ask_word(host: str, port: int, word: str, tls: SSLContext | None = None) -> str:
     """The response of a server. Raises UnavailableError, and ConsoleError if the server does not answer this word."""
     try:
-        text = await send_word(Address(host, port), word, _TIMEOUT_S, tls)
+        text = await send_word(Address(host, port), word, timeouts.query_s(), tls)
     except TimeoutError:
         raise UnavailableError(f"{host}:{port} does not answer") from None
     except OSError as error:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from corral.kafka.admin.offsets import offset_ranges
 from corral.kafka.client.errors import ClientError
@@ -19,6 +19,7 @@ from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import NO_PRODUCER
 from corral.kafka.records.fetched import AbortedTransactions, whole_batches
 from corral.move.state import NEEDS_READ_COMMITTED, PRODUCER, WORKER, copiers_of, is_copying
+from corral.system import timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping
@@ -27,9 +28,6 @@ if TYPE_CHECKING:
     from corral.kafka.copying.client import CopyClient
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.checkpoints.ranges import OffsetMap
-
-_SEARCH_S: Final = 5.0
-"""The group's consumers stand still meanwhile. A running copier ends its transaction within this time."""
 
 
 async def describe_aborted_copies(
@@ -61,7 +59,8 @@ async def describe_aborted_copies(
 
     reason = "a transaction is open there, or the search takes too long"
     try:
-        async with asyncio.timeout(_SEARCH_S):
+        # The group's consumers stand still meanwhile. A running copier ends its transaction within this time.
+        async with asyncio.timeout(timeouts.query_s()):
             await cluster.retry(search)
     except (TimeoutError, ClientError, CopyError, ProtocolError) as error:
         reason = str(error) or reason

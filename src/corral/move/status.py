@@ -19,6 +19,7 @@ from corral.move.losses import find_losses
 from corral.move.opposite import READERS
 from corral.move.own_losses import find_unbegun_losses
 from corral.move.state import UNPROVEN, describe_losses, history, reports_in, topics_of_move
+from corral.system import timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -31,7 +32,6 @@ if TYPE_CHECKING:
 
 _COUNTED_OFFSETS: Final = 100_000
 """A larger lag is not counted, because counting reads the batches from the source."""
-_COUNTING_S: Final = 5.0
 
 
 @dataclass(slots=True)
@@ -134,9 +134,9 @@ class Status:
         )
         starts = {partition: span.start for partition, span in offsets.items()}
         with suppress(TimeoutError, ClientError, CopyError):
-            async with asyncio.timeout(_COUNTING_S), reading(self._source, starts, options) as reader:
+            async with asyncio.timeout(timeouts.query_s()), reading(self._source, starts, options) as reader:
                 while any(rest.values()):
-                    for chunk in await reader.next(_COUNTING_S):
+                    for chunk in await reader.next(timeouts.query_s()):
                         records[chunk.partition] += sum(batch.record_count for batch in chunk.batches)
                         rest[chunk.partition] = range(chunk.position, rest[chunk.partition].stop)
         return records, rest

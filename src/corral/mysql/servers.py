@@ -13,6 +13,7 @@ import pymysql
 from pymysql.constants import CR
 
 from corral.mysql.pymysql_internals import StrictTlsConnection, force_close, socket_of
+from corral.system import timeouts
 from corral.system.settings.errors import ConfigError
 from corral.system.tls.contexts import client_context
 from corral.system.tls.key_stores import StoreFile
@@ -22,7 +23,6 @@ if TYPE_CHECKING:
 
     from pymysql.connections import Connection
 
-CONNECT_TIMEOUT_S: Final = 10
 _TCP_OPTIONS: Final = {"TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 4, "TCP_USER_TIMEOUT": 30_000}
 """Seconds, a number, and milliseconds."""
 _SSL_MODES: Final = ("VERIFY_IDENTITY", "VERIFY_CA")
@@ -125,7 +125,7 @@ def connect(address: Address, *, read_timeout: float | None = None, **options: A
         "conv": {},
         # Without converters, PyMySQL fails when it must change this.
         "autocommit": None,
-        "connect_timeout": CONNECT_TIMEOUT_S,
+        "connect_timeout": timeouts.connect_s(),
         "read_timeout": read_timeout,
         "program_name": "corral",
         # The network can be cut during the login, too.

@@ -19,6 +19,7 @@ from corral.kafka.server.config.principal_rules import KEY, map_name, parse_rule
 from corral.kafka.server.network.authentication import ListenerAuthentication
 from corral.sasl.exchange import AuthenticationError
 from corral.sasl.scram import HASHES, ScramCredential, salt_password
+from corral.system import timeouts
 from corral.system.net.preamble import Frame, RefusedError
 from corral.system.repeated_warnings import RateLimitedLog
 from corral.system.tls.contexts import Contexts, subject_name
@@ -77,7 +78,11 @@ class ListenerAdmission:
         """Whether the cluster has ACLs that this member may not have yet. Then only super users are admitted."""
         self._rules = parse_rules(listener.principal_rules)
         limited_log = RateLimitedLog(machine.clock)
-        self.handshakes = None if listener.tls is None else Handshakes(Contexts(listener.tls), limited_log)
+        self.handshakes = (
+            None
+            if listener.tls is None
+            else Handshakes(Contexts(listener.tls), limited_log, max_idle_s=timeouts.connect_s())
+        )
         # Only its exchanges are used, which look up users and dispatch no request.
         users, dispatch = cast("Any", _ScramUsers(config, read, machine)), cast("Any", None)
         self.authentication = ListenerAuthentication(

@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import ssl
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from corral.node.status import MemberStatus
 from corral.sasl.exchange import AuthenticationError
+from corral.system import timeouts
 from corral.system.net.dialing import dial
 from corral.system.net.preamble import Channel, Hello, Preamble, RefusedError
 from corral.system.repeated_warnings import RateLimitedLog
@@ -22,8 +23,6 @@ if TYPE_CHECKING:
     from corral.system.net.address import Address
 
 log = logging.getLogger(__name__)
-
-_STATUS_TIMEOUT_S: Final = 2.0
 
 
 class Dialer:
@@ -79,7 +78,7 @@ class Dialer:
     async def status(self, address: Address) -> MemberStatus | None:
         """None unless one of Corral's controllers responds there."""
         try:
-            preamble, response = await self.open(address, Channel.STATUS, _STATUS_TIMEOUT_S)
+            preamble, response = await self.open(address, Channel.STATUS, timeouts.probe_s())
             preamble.transport.abort()
             return MemberStatus.decode(response)
         except (OSError, ValueError) as error:

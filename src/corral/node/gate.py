@@ -10,6 +10,7 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING, Final
 
+from corral.system import timeouts
 from corral.system.net.listeners import close_listeners, listen
 from corral.system.net.preamble import MAGIC, Channel, Frame, Hello, Preamble, RefusedError
 from corral.system.repeated_warnings import RateLimitedLog
@@ -24,8 +25,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-_PREAMBLE_MAX_S: Final = 10.0
-"""Also the lifetime of a connection with Kafka's protocol. Clients reconnect when they need to."""
 _PENDING_MAX: Final = 1000
 """Connections that are not admitted yet. Beyond that the oldest is closed."""
 _REASON_MAX: Final = 300
@@ -86,7 +85,8 @@ class Gate:
     async def _handle(self, preamble: Preamble, admission: ListenerAdmission | None) -> None:
         host = preamble.peer_host
         try:
-            async with asyncio.timeout(_PREAMBLE_MAX_S):
+            # This is also the lifetime of a connection with Kafka's protocol. Clients reconnect when they need to.
+            async with asyncio.timeout(timeouts.connect_s()):
                 if await preamble.peek(len(MAGIC)) == MAGIC:
                     await self._take_channel(preamble, admission)
                 else:

@@ -42,6 +42,7 @@ from corral.kafka.server.quorum_description import describe_quorum, refuse_parti
 from corral.kafka.server.voter_changes import change_voters
 from corral.node.quorum_client import QuorumClient
 from corral.sasl.exchange import AuthenticationError
+from corral.system import timeouts
 from corral.system.net.preamble import RefusedError
 
 if TYPE_CHECKING:
@@ -70,7 +71,6 @@ _REQUESTS: Final[dict[int, type[Message]]] = {
 _VERSIONS: Final = {key: kind.VERSIONS for key, kind in _REQUESTS.items()} | {SaslHandshakeRequest.API_KEY: range(1, 2)}
 """After version 0 of SaslHandshake, tokens would come without a header."""
 _HEAD: Final = struct.Struct(">hh4sh")
-_CONNECT_S: Final = 5.0
 _SESSION_S: Final = 10.0
 _CONTROLLERS: Final = 2
 """The endpoint type."""
@@ -236,7 +236,7 @@ class KafkaRequests:
         quorum = QuorumClient(view.dialer, view.listener, status.voters.values(), _SESSION_S, view.machine)
         try:
             async with AsyncExitStack() as stack:
-                zookeeper = await quorum.connect(_CONNECT_S, heartbeat=False)
+                zookeeper = await quorum.connect(timeouts.query_s(), heartbeat=False)
                 stack.push_async_exit(zookeeper)
                 if not isinstance(request, UpdateFeaturesRequest):
                     return await change_voters(quorum, status.cluster_id, request)

@@ -13,6 +13,7 @@ import pickle
 import socket
 from typing import TYPE_CHECKING, Final
 
+from corral.system import timeouts
 from corral.system.errors import StorageError
 from corral.system.paired_child import PairedChild, start_child
 
@@ -21,7 +22,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-_STOP_MAX_S: Final = 10.0
 _PING_S: Final = 1.0
 _MISSED_PINGS_WARNING: Final = 5
 _MISSED_PINGS_MAX: Final = 60
@@ -102,5 +102,5 @@ class MemberProcess:
         self._is_stopping = True
         if not self._writer.is_closing():
             self._writer.write(b"\0")
-        await asyncio.to_thread(self._process.wait_or_kill, _STOP_MAX_S)
+        await asyncio.to_thread(self._process.wait_or_kill, timeouts.stop_s())
         await asyncio.shield(self._watch)

@@ -16,6 +16,7 @@ from corral.jute.paths import ZOOKEEPER
 from corral.kafka.security.znode_acls import BROKER_TREES, broker_acl, read_acls, walk_acls, world_permissions
 from corral.ops.errors import OpsError
 from corral.ops.reporter import counted
+from corral.system import timeouts
 
 if TYPE_CHECKING:
     from corral.client.results import AccessList
@@ -24,7 +25,6 @@ if TYPE_CHECKING:
 
 TOOL_TREES: Final = ("/mysql_replicator", "/corral_move")
 """The top-level znodes of ``corral replicator`` and ``corral move``."""
-_CONNECT_S: Final = 10.0
 _PATHS_SHOWN: Final = 5
 _WORLD: Final = ("world", "anyone")
 Rule = Callable[[str, Sequence[Acl]], Sequence[Acl]]
@@ -140,7 +140,7 @@ async def migrate_acls(
         )
     policy = Policy(chroot, brokers, others, config.zookeeper_client.is_private, is_opening)
     async with client.connect(
-        ",".join(map(str, servers)), connect_timeout=_CONNECT_S, properties=client_configuration or own
+        ",".join(map(str, servers)), connect_timeout=timeouts.connect_s(), properties=client_configuration or own
     ) as admin:
         migration = Migration(reporter, admin, dry_run)
         await _migrate(migration, policy, paths, brokers_only=brokers_only)
@@ -152,7 +152,7 @@ async def _broker_identities(config: BrokerConfig) -> tuple[Acl, ...]:
     """What ``auth`` stands for in the ACLs that the broker writes."""
     properties = config.zookeeper_client.properties(config.texts)
     address = config.zookeeper.zookeeper_connect
-    async with client.connect(address, connect_timeout=_CONNECT_S, properties=properties) as broker:
+    async with client.connect(address, connect_timeout=timeouts.connect_s(), properties=properties) as broker:
         return tuple(Acl(scheme, name) for scheme, name in await broker.who_am_i() if scheme not in ("ip", "super"))
 
 

@@ -25,6 +25,7 @@ from corral.node.startup import directories_of, stored_cluster_id
 from corral.ops.doctor.machine import is_locked
 from corral.ops.errors import OpsError
 from corral.ops.takeover_settings import compare_settings
+from corral.system import timeouts
 from corral.system.host import Machine
 from corral.system.net.address import Address
 from corral.system.net.dialing import dial
@@ -40,7 +41,6 @@ if TYPE_CHECKING:
     from corral.ops.reporter import Reporter
 
 _NAMES_SHOWN: Final = 10
-_PROBE_S: Final = 3.0
 
 
 class Options(NamedTuple):
@@ -207,7 +207,7 @@ async def _find_running_controller(node: NodeSettings, addresses: Sequence[Addre
     dialer = Dialer(node, None, Machine())
     for address in addresses:
         try:
-            transport, _ = await dial(asyncio.Protocol, *address, timeout_s=_PROBE_S)
+            transport, _ = await dial(asyncio.Protocol, *address, timeout_s=timeouts.query_s())
         except OSError:
             continue
         transport.abort()

@@ -9,8 +9,9 @@ import logging
 import socket
 from dataclasses import asdict, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
+from corral.system import timeouts
 from corral.system.backoff import Backoff
 from corral.system.paired_child import PairedChild
 from corral.system.settings.errors import ConfigError
@@ -21,8 +22,6 @@ if TYPE_CHECKING:
     from corral.system.settings.registry import RegistrySettings
 
 log = logging.getLogger(__name__)
-
-_END_S: Final = 5.0
 
 
 class RegistryBeside:
@@ -69,7 +68,7 @@ class RegistryBeside:
             ours, theirs = map(stack.enter_context, socket.socketpair())
             # In its own group, Ctrl+C does not reach it. The broker decides when it ends.
             process = PairedChild("corral.registry.process", theirs, process_group=0)
-            stack.push_async_callback(asyncio.to_thread, process.wait_or_kill, _END_S)
+            stack.push_async_callback(asyncio.to_thread, process.wait_or_kill, timeouts.stop_s())
             reader, writer = await asyncio.open_connection(sock=ours)
             stack.callback(writer.close)
             writer.write(json.dumps(given).encode() + b"\n")

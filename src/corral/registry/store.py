@@ -23,6 +23,7 @@ from corral.registry.catalog import Catalog
 from corral.registry.errors import Code, RegistryError
 from corral.registry.topic import TRANSACTIONS_HINT, check_topic, create_if_missing
 from corral.registry.writer import Writer
+from corral.system import timeouts
 from corral.system.backoff import Backoff
 
 if TYPE_CHECKING:
@@ -40,9 +41,6 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-_REQUEST_S: Final = 10.0
-_REFRESH_S: Final = 2.0
-"""How long a read waits for the brokers before it is served from memory."""
 _QUIET_S: Final = 3.0
 """A shorter problem, such as an election, is not logged."""
 _REMINDER_S: Final = 60.0
@@ -70,7 +68,8 @@ class Store:
         self._partition = TopicPartition(config.topic, 0)
         # A broker responds in order, and both fetches and writes can wait there.
         self._fetching, self._asking, self._writing = (
-            KafkaClient(config.kafka, "corral-registry", timeout_s=_REQUEST_S, retry_s=0, rng=rng) for _ in range(3)
+            KafkaClient(config.kafka, "corral-registry", timeout_s=timeouts.request_s(), retry_s=0, rng=rng)
+            for _ in range(3)
         )
         self._writer = Writer(self._writing, self._partition)
         self._write_lock = asyncio.Lock()
@@ -179,7 +178,8 @@ class Store:
         """Read what other instances have written, if the brokers respond promptly. Returns whether they did."""
         if self._clock.monotonic_s() >= self._refresh_after_s:
             with contextlib.suppress(TimeoutError, ClientError):
-                async with asyncio.timeout(_REFRESH_S):
+                # After this time the read is served from memory.
+                async with asyncio.timeout(timeouts.probe_s()):
                     await self._catch_up()
                 return True
             self._refresh_after_s = self._clock.monotonic_s() + _REMINDER_S

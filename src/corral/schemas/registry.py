@@ -20,6 +20,7 @@ from corral.schemas.kinds import (
 )
 from corral.schemas.protobuf_imports import own_imports
 from corral.schemas.protobuf_values import View
+from corral.system import timeouts
 from corral.system.http.client import fetch
 from corral.system.net.urls import parse_url
 from corral.system.settings.redaction import redact_url
@@ -31,7 +32,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_TIMEOUT_S: Final = 5.0
 _CHANGE_TIMEOUT_S: Final = 60.0
 """A registry compiles a schema that it is sent, and may have to wait for its brokers."""
 _RESPONSE_BYTES_MAX: Final = 4 << 20
@@ -257,7 +257,7 @@ def _request(
             content,
             None if body is None else {"Content-Type": "application/vnd.schemaregistry.v1+json"},
             method="DELETE" if deletes else "POST",
-            timeout_s=_TIMEOUT_S if content is None else _CHANGE_TIMEOUT_S,
+            timeout_s=timeouts.query_s() if content is None else _CHANGE_TIMEOUT_S,
             max_bytes=_RESPONSE_BYTES_MAX,
         )
         found = json.loads(response.body) if response.is_success else None

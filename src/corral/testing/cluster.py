@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, ClassVar, Final, Self
 from corral.kafka.metadata.internal_topics import OFFSETS, TRANSACTIONS
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.server.config import BrokerConfig
+from corral.system import timeouts
 from corral.system.backoff import Backoff
 from corral.testing.controlled import State
 from corral.testing.errors import ServerError
@@ -37,8 +38,6 @@ _COORDINATION: Final = 0
 _REGISTRATIONS: Final = "/brokers/ids"
 _CREATION_S: Final = 2.0
 """A client may be creating a topic that no broker knows yet."""
-_QUORUM_S: Final = 20.0
-"""How long the start of a node waits for a quorum if a majority runs. A partition may keep it away."""
 
 
 class Cluster(Members[BrokerConfig]):
@@ -181,7 +180,7 @@ class Cluster(Members[BrokerConfig]):
         if not self._voters:
             member.backend.start(functools.partial(BrokerProgram, member.config), places)
             return
-        patience_s = _QUORUM_S if member.state is State.NEW or self._has_majority(member) else 0.0
+        patience_s = timeouts.change_s() if member.state is State.NEW or self._has_majority(member) else 0.0
         member.backend.start(functools.partial(node_program.NodeProgram, member.config, patience_s), places)
 
     def _has_majority(self, starting: Member[BrokerConfig] | None = None) -> bool:
@@ -211,7 +210,7 @@ class Cluster(Members[BrokerConfig]):
 
     def _expire_session(self, sid: int) -> None:
         if self._voters:
-            backoff = Backoff.up_to(0.01, timeout_s=_QUORUM_S)
+            backoff = Backoff.up_to(0.01, timeout_s=timeouts.change_s())
             while self._has_majority() and not backoff.expired:
                 running = (self._members[n] for n in self._voters if self._members[n].state is State.RUNNING)
                 if any(voter.backend.call(node_program.expire_registration, sid) for voter in running):

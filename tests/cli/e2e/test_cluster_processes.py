@@ -77,7 +77,7 @@ class Writer(threading.Thread):
         assert not self.is_alive()
 
 
-@pytest.mark.short_timeouts("node.dialing", "node.member_process", "kafka.server.config.node")
+@pytest.mark.short_timeouts(scale=2)
 def test_nodes_restart_in_turn_although_a_controller_hangs(tmp_path: Path) -> None:
     target = tmp_path / "k"
     assert run("cluster", "init", target, "--kraft", "--base-port", free_base_port()).exit_code == 0

@@ -21,13 +21,13 @@ from corral.mysql import servers
 from corral.mysql.binlog import stream
 from corral.mysql.pipeline import delays
 from corral.mysql.pipeline.from_task import make_run
-from corral.mysql.sinks.database import writers
 from corral.mysql.tasks import runner
 from corral.mysql.tasks.core import Core
 from corral.mysql.tasks.registry import Registry
 from corral.mysql.tasks.registry import Task as KnownTask
 from corral.mysql.tasks.secrets import Vault
 from corral.mysql.tasks.states import State
+from corral.system import timeouts
 from corral.testing import Server
 from tests.support.interop.databases import PASSWORD, Database
 from tests.support.interop.networks import HERE, Namespaces, namespaces
@@ -130,7 +130,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
 def _timeouts(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """How long a network may be silent: a minute, or the seconds that a test gives as the parameter."""
     silence_s = getattr(request, "param", 60)
-    monkeypatch.setattr(servers, "CONNECT_TIMEOUT_S", silence_s)
+    monkeypatch.setattr(timeouts, "connect_s", lambda: silence_s)
     monkeypatch.setitem(servers._TCP_OPTIONS, "TCP_USER_TIMEOUT", 1000 * silence_s)
     monkeypatch.setattr(stream, "_SILENCE_S", 2 * silence_s)
 
@@ -177,7 +177,7 @@ def test_copying_goes_on_without_the_coordination_service(worker: Worker) -> Non
 
 @pytest.mark.short_timeouts
 def test_the_target_refuses_for_a_while(site: Site, worker: Worker, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(writers, "_PATIENCE_S", 1)  # It counts only while another client has a lock.
+    monkeypatch.setattr(timeouts, "change_s", lambda: 1)  # It counts only while another client has a lock.
     source, target = worker.sides
     # A lock
     with target.connect(autocommit=False) as other, other.cursor() as cursor:

@@ -23,7 +23,6 @@ from corral.kafka.copying.errors import PartitionError
 from corral.kafka.copying.inventory import PROGRESS_TOPIC
 from corral.kafka.protocol import partitions
 from corral.kafka.records.batch import Record, build_batch
-from corral.move import aborted_copies
 from corral.move import cutover as cutover_module
 from corral.move import state as state_module
 from corral.move.checkpoints.reports import write_report
@@ -320,7 +319,6 @@ def test_for_verify_only_a_compacted_log_may_end_with_offsets_without_batches(br
 
 def test_verify_and_cutover_name_aborted_copies(brokers, monkeypatch):
     source, _ = brokers
-    monkeypatch.setattr(aborted_copies, "_SEARCH_S", LIMIT_S)
     create(source, "twice", 2)
     write(source, "twice", range(0, 20, 2))
     for group, offset in (("before", 5), ("behind", 12)):
@@ -344,7 +342,6 @@ def test_verify_and_cutover_name_aborted_copies(brokers, monkeypatch):
 
 def test_cutover_warns_only_of_runs_that_copy_the_topics_of_the_group(brokers, monkeypatch):
     source, target = brokers
-    monkeypatch.setattr(aborted_copies, "_SEARCH_S", LIMIT_S)
     monkeypatch.setattr(state_module, "_SILENT_S", 3600)
     for name in ("ongoing", "finished"):
         create(source, name, 2)

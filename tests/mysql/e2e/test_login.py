@@ -6,6 +6,7 @@ import pymysql
 import pytest
 
 from corral.mysql import servers
+from corral.system import timeouts
 
 
 def test_keepalive_is_set_before_the_greeting(monkeypatch):
@@ -18,6 +19,6 @@ def test_keepalive_is_set_before_the_greeting(monkeypatch):
 
 
 def test_a_login_without_a_greeting_ends(monkeypatch):
-    monkeypatch.setattr(servers, "CONNECT_TIMEOUT_S", 0.05)
+    monkeypatch.setattr(timeouts, "connect_s", lambda: 0.05)
     with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(pymysql.OperationalError, match="timed out"):
         servers.connect(servers.Address(*silent.getsockname()))

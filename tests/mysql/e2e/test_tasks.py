@@ -21,6 +21,7 @@ from corral.mysql.tasks.registry import Registry, Task, UnknownTaskError
 from corral.mysql.tasks.runner import HopelessError
 from corral.mysql.tasks.secrets import HIDDEN, Vault
 from corral.mysql.tasks.states import State
+from corral.system import timeouts
 from corral.system.settings.errors import ConfigError
 from corral.testing import Server
 from tests.support.zookeeper.scripted_replication import PATIENCE_S, SETTINGS, Run, Scene, Status
@@ -207,7 +208,6 @@ def test_a_command_waits_for_the_outcome(server: Server, tmp_path: Path, monkeyp
     asked = 0
     monkeypatch.setattr(Registry, "get", look)
     monkeypatch.setattr(Run, "run", run)
-    monkeypatch.setattr(task_outcome, "_PATIENCE_S", PATIENCE_S)
 
     async def scenario(scene: Scene) -> None:
         async def command(words: str, *then: tuple[State, Status | Exception]) -> tuple[int, str]:
@@ -236,7 +236,7 @@ def test_a_command_waits_for_the_outcome(server: Server, tmp_path: Path, monkeyp
         retrying = "shop: retrying: away\nIt does not copy yet, and keeps trying"
         assert await command("start shop", (State.STARTING, UnreachableError("away"))) == (0, retrying)
         assert await command("pause shop") == await command("rewind shop 7 --yes") == (0, "shop: paused\n")
-        monkeypatch.setattr(task_outcome, "_PATIENCE_S", 0)
+        monkeypatch.setattr(timeouts, "change_s", lambda: 0)
         status, output = await command("start shop")
         assert (status, "yet" in output) == (0, True)
 

@@ -15,6 +15,7 @@ from kazoo.client import KazooClient
 from corral.cli.main import corral
 from corral.ops.backup import records
 from corral.ops.backup.archive import Archive
+from corral.system import timeouts
 from corral.testing import Broker, Server
 from tests.support.certificates import write_pem, write_trust
 from tests.support.interop.peers import free_port
@@ -181,6 +182,6 @@ def test_damage_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Non
         said = run("restore", tmp_path / "backup", "--coordination", server.address, "--yes", status=1)
         assert "znodes.jsonl.gz is damaged" in said
         assert "name what to save" in run("backup", tmp_path / "another", status=2)
-    monkeypatch.setattr("corral.ops.backup.znodes.CONNECT_S", 0.05)
+    monkeypatch.setattr(timeouts, "connect_s", lambda: 0.05)
     assert "127.0.0.1" in run("backup", tmp_path / "another", "--coordination", server.address, status=1)
     assert not (tmp_path / "another").exists()

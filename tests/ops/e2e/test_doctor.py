@@ -11,6 +11,7 @@ from click.testing import CliRunner
 from corral.cli.main import corral
 from corral.ops.doctor.coordination import MemberStatus, check_members
 from corral.ops.doctor.findings import Level
+from corral.system import timeouts
 from corral.testing import Broker, Ensemble, Server
 from tests.support.certificates import stranger, write_pem, write_trust
 from tests.support.interop.peers import free_port
@@ -160,7 +161,7 @@ def test_a_broker_with_tls_everywhere(tmp_path: Path, monkeypatch: pytest.Monkey
         assert "0.0.0.0" in one(examine(other_file)[1], "this machine does not have the address")["remedy"]
         # Without the authority in its trust store, the broker cannot use the service.
         write_trust(trust, stranger())
-        monkeypatch.setattr("corral.ops.doctor.coordination.TIMEOUT_S", 1)
+        monkeypatch.setattr(timeouts, "query_s", lambda: 1)
         _, findings = examine(broker_file)
         if "certificate" not in one(findings, "no server of zookeeper.connect answers")["problem"]:
             # The client tries until its timeout, which a stall can end before the first handshake.

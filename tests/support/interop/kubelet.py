@@ -23,7 +23,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 import corral
-from tests.support.child_site import sitecustomize
+from corral.system.timeouts import SCALE_VARIABLE
 from tests.support.interop.kubernetes import LIMIT_S, ApiError
 from tests.support.interop.networks import ip
 from tests.support.paths import REPOSITORY
@@ -33,8 +33,7 @@ _MACHINES = 3
 _POLL_S = 0.3
 _HOSTS_BYTES = 4096
 _SOURCE = str(Path(corral.__file__).parents[1])
-_CHILD_SITE = str(Path(sitecustomize.__file__).parent)
-_IMAGE = {"/usr", "/bin", "/lib", "/lib64", "/etc/ld.so.cache", sys.prefix, sys.base_prefix, _SOURCE, _CHILD_SITE}
+_IMAGE = {"/usr", "/bin", "/lib", "/lib64", "/etc/ld.so.cache", sys.prefix, sys.base_prefix, _SOURCE}
 _IMAGE |= {path for path in sys.path if path.endswith("site-packages")}
 ENTRYPOINT = json.loads((REPOSITORY / "deploy/container/Dockerfile").read_text().partition("\nENTRYPOINT")[2])
 
@@ -263,8 +262,8 @@ class Pod(threading.Thread):
     def _environment(self):
         variables = {
             "PATH": f"{Path(sys.executable).parent}:/usr/sbin:/usr/bin",
-            "PYTHONPATH": f"{_CHILD_SITE}:{_SOURCE}",
-            sitecustomize.VARIABLE: os.environ.get(sitecustomize.VARIABLE, ""),
+            "PYTHONPATH": _SOURCE,
+            SCALE_VARIABLE: os.environ.get(SCALE_VARIABLE, ""),
             "HOSTNAME": self.name,
             "KUBERNETES_SERVICE_HOST": self._api.host,
             "KUBERNETES_SERVICE_PORT": str(self._api.port),

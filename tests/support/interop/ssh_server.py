@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Self
 
-from tests.support.child_site import sitecustomize
+from corral.system.timeouts import SCALE_VARIABLE
 from tests.support.interop.peers import DEBIAN, LOOPBACK, STOP_LIMIT_S, free_port
 from tests.support.paths import REPOSITORY
 from tests.support.waiting import wait_until
@@ -23,8 +23,7 @@ if TYPE_CHECKING:
 SSHD: Final = DEBIAN / "usr/sbin/sshd"
 BARE_PATH: Final = "/usr/bin:/bin"
 """What commands find over ssh where no file of a shell says otherwise."""
-_PYTHONPATH: Final = f"{Path(sitecustomize.__file__).parent}:{REPOSITORY / 'src'}"
-REMOTE_COMMAND: Final = f"env PYTHONPATH={_PYTHONPATH} {sys.executable} -m corral"
+REMOTE_COMMAND: Final = f"env PYTHONPATH={REPOSITORY / 'src'} {sys.executable} -m corral"
 CLIENTS: Final = """\
 Host here
   HostName 127.0.0.1
@@ -75,8 +74,8 @@ class SshServer:
         shutil.copy(self.directory / "key.pub", self.directory / "authorized_keys")
         (self.directory / "ssh_config").write_text(CLIENTS.format(directory=self.directory, port=self.port))
         shell = self.directory / "shell"
-        raised = shlex.quote(os.environ.get(sitecustomize.VARIABLE, ""))
-        variables = f'HOME="$HOME" PATH={BARE_PATH} {sitecustomize.VARIABLE}={raised}'
+        scale = shlex.quote(os.environ.get(SCALE_VARIABLE, ""))
+        variables = f'HOME="$HOME" PATH={BARE_PATH} {SCALE_VARIABLE}={scale}'
         shell.write_text(f'#!/bin/sh\nexec env -i {variables} /bin/sh -c "$SSH_ORIGINAL_COMMAND"\n')
         shell.chmod(0o755)
         settings = [

@@ -403,7 +403,7 @@ def test_a_port_that_closes_at_any_moment_leaves_no_socket_open(
     async def close_after(turns: int) -> None:
         with socket.create_server(("127.0.0.1", 0)) as port, socket.create_connection(port.getsockname()) as client:
             client.sendall(sent)
-            acceptor = Handshakes(contexts, Mock(), takes_plain_text=True).accept_from(port, Leaving)
+            acceptor = Handshakes(contexts, Mock(), max_idle_s=None, takes_plain_text=True).accept_from(port, Leaving)
             await take_turns(turns)
             acceptor.close()
             await take_turns(10)

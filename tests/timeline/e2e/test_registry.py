@@ -64,7 +64,6 @@ def server():
 
 @pytest.fixture
 def registry(server, monkeypatch):
-    monkeypatch.setattr("corral.schemas.registry._TIMEOUT_S", 60)
     return server[1].url
 
 

@@ -23,6 +23,7 @@ from corral.kafka.protocol.messages.quorum import (
     DescribeQuorumResponse,
     DescribeQuorumResponsePartition,
 )
+from corral.system import timeouts
 from corral.system.backoff import Backoff
 from corral.system.net.address import Address, parse_address
 from corral.system.net.four_letter_words import send_word
@@ -33,7 +34,6 @@ if TYPE_CHECKING:
     from corral.kafka.client.properties import ClientProperties
 
 _RETRY_S: Final = 0.5
-_WORD_TIMEOUT_S: Final = 5.0
 _CONTROLLERS: Final = 2
 """The endpoint type."""
 _QUORUM: Final = DescribeQuorumRequest(
@@ -153,7 +153,7 @@ def zookeeper_ready(connect_string: str, timeout: float) -> None:
         raise click.BadParameter(str(error)) from None
 
     async def serves() -> bool:
-        requests = (send_word(address, "srvr", _WORD_TIMEOUT_S) for address in addresses)
+        requests = (send_word(address, "srvr", timeouts.query_s()) for address in addresses)
         responses = await asyncio.gather(*requests, return_exceptions=True)
         return any(isinstance(response, str) and "Mode: " in response for response in responses)
 

@@ -6,13 +6,13 @@ import asyncio
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.mysql.tasks.states import State, Wanted
+from corral.system import timeouts
 from corral.system.polling import loop_backoff
 
 if TYPE_CHECKING:
     from corral.mysql.tasks.registry import Registry, Task
     from corral.mysql.tasks.states import Report
 
-_PATIENCE_S: Final = 20.0
 _LOOK_S: Final = 0.2
 _STEADY_MS: Final = 1500
 """A run reports before its first commit, and repeats itself at once to find the transaction that has failed."""
@@ -28,7 +28,7 @@ class Outcome(NamedTuple):
 
 async def wait_for_outcome(registry: Registry, before: Task) -> Outcome:
     """Wait until a task works, rests, fails or has no worker. ``before`` is the task before the request."""
-    backoff = loop_backoff(_LOOK_S, timeout_s=_PATIENCE_S)
+    backoff = loop_backoff(_LOOK_S, timeout_s=timeouts.change_s())
     first_position = None
     while True:
         task = await registry.get(before.name)

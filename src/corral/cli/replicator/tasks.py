@@ -30,6 +30,7 @@ from corral.mysql.tasks.registry import Registry, UnknownTaskError
 from corral.mysql.tasks.secrets import Vault
 from corral.mysql.tasks.states import State, Wanted
 from corral.ops.replicator import Service
+from corral.system import timeouts
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -39,7 +40,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_PATIENCE_S = 10.0
 _name_argument = click.argument("name")
 
 
@@ -52,7 +52,7 @@ def _run(zookeeper: Service, work: Callable[[client.Client], Awaitable[T]]) -> T
     """Do something in a session of its own. Raises click.ClickException."""
 
     async def in_session() -> T:
-        zk, acl = zookeeper.connect(connect_timeout=_PATIENCE_S)
+        zk, acl = zookeeper.connect(connect_timeout=timeouts.connect_s())
         async with zk:
             await acl.read(zk)
             return await work(zk)

@@ -10,6 +10,7 @@ from prompt_toolkit.completion import Completer, Completion
 
 from corral.client import ClientClosedError, KeeperError
 from corral.client.errors import ReplyTooLargeError
+from corral.system import timeouts
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Iterable
@@ -19,8 +20,6 @@ if TYPE_CHECKING:
 
     from corral.cli.shell.shell import Command, Shell
 
-_PATIENCE_S: Final = 2.0
-"""The time limit for the server, so that a silent one does not block the line."""
 _CURRENT: Final = re.compile(r"""(?:^|\s)(?:(?P<quote>["'])(?P<quoted>[^"']*)|(?P<plain>\S*))$""")
 _SPECIAL: Final = re.compile(r"""[\s"']""")
 
@@ -64,7 +63,7 @@ class ShellCompleter(Completer):
         if "//" in word or not self._shell.state.is_connected:
             return []
         try:
-            async with asyncio.timeout(_PATIENCE_S):
+            async with asyncio.timeout(timeouts.probe_s()):
                 names = await self._shell.client.get_children(parent or "/")
         except (KeeperError, ClientClosedError, ReplyTooLargeError, TimeoutError):
             return []

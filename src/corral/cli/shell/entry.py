@@ -21,6 +21,7 @@ from corral.cli.shell.errors import CommandError
 from corral.cli.shell.output import Output
 from corral.cli.shell.registry import COMMANDS
 from corral.cli.shell.shell import Connecting, Shell
+from corral.system import timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -28,8 +29,6 @@ if TYPE_CHECKING:
 
     from corral.client.security import KerberosLogin, Login
 
-_AT_ONCE_S: Final = 5.0
-"""The time limit for the first connection without ``--wait-for-connection``. A server may just be starting."""
 _BEFORE_PROMPT_S: Final = 1.0
 """An interactive shell shows its prompt after this time, even without a connection."""
 
@@ -122,7 +121,9 @@ def shell(
     # The shell prints its own messages instead of the client's log.
     logging.getLogger("corral.client").addHandler(logging.NullHandler())
     timeout = timeout_ms / 1000
-    connecting = Connecting(timeout, timeout if wait_for_connection else min(timeout, _AT_ONCE_S), read_only, *security)
+    # Even without --wait-for-connection it waits a little, because a server may just be starting.
+    connect_timeout = timeout if wait_for_connection else min(timeout, timeouts.query_s())
+    connecting = Connecting(timeout, connect_timeout, read_only, *security)
     made = Shell(Output(as_json=as_json), connecting, COMMANDS, dry_run=dry_run)
     for stream, errors in ((sys.stdin, "surrogateescape"), (sys.stdout, "backslashreplace")):
         if isinstance(stream, io.TextIOWrapper):

@@ -26,6 +26,7 @@ from corral.jute.errors import error_of
 from corral.jute.ops import OpCode, Xid
 from corral.jute.primitives import JuteError, decode_text
 from corral.jute.records import AuthPacket, ConnectRequest, ConnectResponse, WatcherEvent
+from corral.system import timeouts
 from corral.system.backoff import Backoff
 from corral.system.net.four_letter_words import send_word
 
@@ -40,7 +41,6 @@ if TYPE_CHECKING:
 _NO_PASSWORD: Final = bytes(16)
 _REPEATS_MAX: Final = 5
 """A request is tried on at most this many connections. It may be the request that breaks them."""
-_CLOSE_TIMEOUT_S: Final = 5.0
 _SEEK_FIRST_S: Final = 0.1
 _SEEK_MAX_S: Final = 60.0
 """Pauses, in seconds, between searches for a server that accepts writes, while the current one does not (the same as
@@ -125,7 +125,7 @@ class SessionKeeper:
         try:
             if self.connection is not None:
                 with contextlib.suppress(ConnectionLoss, TimeoutError):
-                    async with asyncio.timeout(min(_CLOSE_TIMEOUT_S, self.connection.timeout)):
+                    async with asyncio.timeout(min(timeouts.query_s(), self.connection.timeout)):
                         await self._end_session()
         finally:
             self._closing = True

@@ -12,6 +12,7 @@ from corral.console.pacing import Cost
 from corral.kafka.admin.cluster import describe_cluster, describe_topics
 from corral.kafka.admin.offsets import list_offsets, offset_ranges
 from corral.kafka.client.client import KafkaClient
+from corral.system import timeouts
 from corral.system.polling import loop_backoff
 
 if TYPE_CHECKING:
@@ -23,8 +24,6 @@ if TYPE_CHECKING:
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.system.net.address import Address
 
-_TIMEOUT_S: Final = 10.0
-"""A frozen broker holds a screen up for this time. ``request.timeout.ms`` of the client properties replaces it."""
 _RETRY_S: Final = 5.0
 _BRIEF_RETRY_S: Final = 0.5
 """For what a screen can be shown without. It is enough to find a leader that has moved."""
@@ -32,8 +31,6 @@ _STATE_S: Final = 2.0
 """Screens that are opened one after the other share the state of the cluster."""
 _STATE_SHARE: Final = 0.05
 """Reading the metadata of very many topics takes at most this part of the time."""
-_LEARNING_S: Final = 5.0
-"""A change is reported as done after this time, even if a broker does not know it yet."""
 _LEARNING_CHECK_S: Final = 0.05
 
 
@@ -42,7 +39,7 @@ class Brokers(KafkaClient):
 
     def __init__(self, properties: ClientProperties, find_addresses: Callable[[], Awaitable[list[Address]]]) -> None:
         """``find_addresses`` returns the bootstrap servers."""
-        super().__init__(properties, "corral-console", timeout_s=_TIMEOUT_S, retry_s=_RETRY_S, fail_fast=True)
+        super().__init__(properties, "corral-console", timeout_s=timeouts.request_s(), retry_s=_RETRY_S, fail_fast=True)
         self._find_addresses = find_addresses
         self._state: ClusterState | None = None
         self._state_expiry_s = 0.0
@@ -80,8 +77,11 @@ class Brokers(KafkaClient):
         return name in topics and len(topics[name].partitions) >= partitions
 
     async def wait_until_known(self, is_known: Callable[[], Awaitable[bool]]) -> None:
-        """Wait until a change shows in responses. Brokers learn of it a moment after the controller."""
-        backoff = loop_backoff(_LEARNING_CHECK_S, timeout_s=_LEARNING_S)
+        """Wait until a change shows in responses. Brokers learn of it a moment after the controller.
+
+        After a timeout the change counts as done, even if a broker does not know it yet.
+        """
+        backoff = loop_backoff(_LEARNING_CHECK_S, timeout_s=timeouts.query_s())
         while not await is_known() and not backoff.expired:
             await asyncio.sleep(backoff.next())
         self.forget_state()

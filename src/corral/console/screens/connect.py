@@ -12,6 +12,7 @@ from urllib.parse import quote
 from corral.console.api import api
 from corral.console.audit import audit
 from corral.console.errors import ConsoleError, UnavailableError
+from corral.system import timeouts
 from corral.system.http.client import fetch
 from corral.system.http.users import Role
 from corral.system.settings.redaction import redact_text, redact_url, redact_value
@@ -19,8 +20,6 @@ from corral.system.settings.redaction import redact_text, redact_url, redact_val
 if TYPE_CHECKING:
     from corral.console.api import Call
 
-_RESPONSE_S: Final = 15.0
-_CONFIG_S: Final = 5.0
 _RESPONSE_BYTES_MAX: Final = 32 << 20
 _ACTIONS: Final = {
     "pause": ("PUT", "pause"),
@@ -30,7 +29,7 @@ _ACTIONS: Final = {
 }
 
 
-async def _request(call: Call, path: str, method: str = "GET", timeout_s: float = _RESPONSE_S) -> dict[str, Any]:
+async def _request(call: Call, path: str, method: str = "GET", timeout_s: float | None = None) -> dict[str, Any]:
     """The object that the worker sends. Raises ConsoleError."""
     url = call.cluster.place.kafka_connect
     if url is None:
@@ -42,7 +41,7 @@ async def _request(call: Call, path: str, method: str = "GET", timeout_s: float 
             f"{url.rstrip('/')}/{path}",
             None if method == "GET" else b"",
             {"Accept": "application/json", "Content-Type": "application/json"},
-            timeout_s=timeout_s,
+            timeout_s=timeout_s or timeouts.change_s(),
             max_bytes=_RESPONSE_BYTES_MAX,
             method=method,
         )
@@ -101,7 +100,7 @@ async def _show(call: Call) -> object:
     if call.session.role == Role.ADMIN:
         # A worker whose brokers hang still has the status, but not the config.
         with suppress(ConsoleError):
-            config = await _request(call, f"{path}/config", timeout_s=_CONFIG_S)
+            config = await _request(call, f"{path}/config", timeout_s=timeouts.query_s())
             connector["config"] = sorted((name, redact_value(name, str(value))) for name, value in config.items())
     return connector
 

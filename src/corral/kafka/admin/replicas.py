@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from corral.kafka.admin.cluster import describe_cluster
 from corral.kafka.admin.results import broker_timeout_ms, outcome, scatter, to_controller
@@ -21,6 +21,7 @@ from corral.kafka.protocol.messages.topics import (
     ReassignableTopic,
 )
 from corral.kafka.protocol.partitions import TopicPartition, by_topic
+from corral.system import timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -29,8 +30,6 @@ if TYPE_CHECKING:
     from corral.kafka.client.client import KafkaClient
     from corral.kafka.client.connection import BrokerConnection
     from corral.kafka.client.errors import ClientError
-
-_PROPAGATION_S: Final = 10.0
 
 
 class Reassignment(NamedTuple):
@@ -128,7 +127,7 @@ async def new_leaders(
     client: KafkaClient, before: Mapping[TopicPartition, int | None]
 ) -> dict[TopicPartition, int | None]:
     """The leaders after an election. A broker learns of it later than the controller, so this waits for a change."""
-    backoff = client.backoff(_PROPAGATION_S)
+    backoff = client.backoff(timeouts.request_s())
     while True:
         leaders = {state.topic_partition: state.leader for state in (await describe_cluster(client)).partitions}
         if backoff.expired or all(leaders.get(partition) != leader for partition, leader in before.items()):

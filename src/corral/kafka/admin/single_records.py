@@ -22,6 +22,7 @@ from corral.kafka.protocol.messages.data import (
 )
 from corral.kafka.records.batch import Record, build_batch
 from corral.kafka.records.compression import Codec
+from corral.system import timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -30,7 +31,6 @@ if TYPE_CHECKING:
     from corral.kafka.client.connection import BrokerConnection
     from corral.kafka.protocol.partitions import TopicPartition
 
-_TIMEOUT_MS: Final = 20_000
 _ALL_IN_SYNC: Final = -1
 
 
@@ -44,7 +44,7 @@ async def produce_batch(
     """Write one batch with ``acks=all``, outside a transaction. The caller checks the error code."""
     data = PartitionProduceData(index=partition.partition, records=memoryview(batch))
     topic = TopicProduceData(name=partition.topic, partition_data=[data])
-    request = ProduceRequest(acks=_ALL_IN_SYNC, timeout_ms=_TIMEOUT_MS, topic_data=[topic])
+    request = ProduceRequest(acks=_ALL_IN_SYNC, timeout_ms=round(timeouts.change_s() * 1000), topic_data=[topic])
     return (await leader.request(request, ProduceResponse)).responses[0].partition_responses[0]
 
 

@@ -18,6 +18,7 @@ from corral.sasl.jaas import LoginModule
 from corral.sasl.kerberos import KerberosClient, KerberosError, Keys
 from corral.sasl.oauthbearer import OAuthBearerClient
 from corral.sasl.scram import HASHES
+from corral.system import timeouts
 from corral.system.http.client import basic_authorization, fetch
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.redaction import redact_url
@@ -38,7 +39,6 @@ EXTENSION: Final = "extension_"
 """The prefix of options that are SASL extensions (KIP-342)."""
 TRUSTED_PEM: Final = "ssl.truststore.certificates"
 """The option with the CAs of the OAuth server as PEM text."""
-_TOKEN_TIMEOUT_S: Final = 10.0
 _RESPONSE_BYTES_MAX: Final = 1 << 20
 _UNSECURED_LIFETIME_S: Final = 3600
 _REFRESH_AFTER: Final = 0.8
@@ -152,7 +152,7 @@ class BearerAuthenticator:
             url,
             None if settings.asks_metadata_service else urlencode(form).encode(),
             headers,
-            timeout_s=_TOKEN_TIMEOUT_S,
+            timeout_s=timeouts.request_s(),
             max_bytes=_RESPONSE_BYTES_MAX,
             context=token_server_context(options),
             uses_proxy=not settings.asks_metadata_service,

@@ -18,6 +18,7 @@ from corral.kafka.protocol.messages.groups import FindCoordinatorRequest, FindCo
 from corral.kafka.protocol.messages.offsets import OffsetCommitRequest, OffsetFetchRequest
 from corral.kafka.protocol.messages.transactions import AddPartitionsToTxnRequest, EndTxnRequest
 from corral.kafka.protocol.primitives import NO_UUID
+from corral.system import timeouts
 from corral.system.backoff import Backoff
 from corral.system.net.address import Address, parse_bootstrap_servers
 
@@ -34,7 +35,6 @@ R = TypeVar("R", bound="Message")
 
 TIMEOUT_S: Final = 30.0
 """The default for one request, and for all attempts of an operation."""
-CONNECT_TIMEOUT_S: Final = 10.0
 _FIRST_PAUSE_S: Final = 0.02
 _LONGEST_PAUSE_S: Final = 0.5
 _NEXT_BROKER_S: Final = 1.0
@@ -149,7 +149,7 @@ class KafkaClient:
         """A new connection, which the caller closes. Slow requests need one: a broker responds in order."""
         authenticator, tls = self.properties.authenticator, self.properties.tls
         try:
-            async with asyncio.timeout(min(CONNECT_TIMEOUT_S, self.timeout_s)):
+            async with asyncio.timeout(min(timeouts.connect_s(), self.timeout_s)):
                 connection = await BrokerConnection.open(
                     *address, self.client_id, timeout_s=self.timeout_s, login=authenticator, tls=tls
                 )

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from corral.kafka.controller.log_ends import ask_for_ends
 from corral.kafka.monitor.broker_metrics import coordinator_metrics
 from corral.kafka.protocol.partitions import PartitionKey
+from corral.system import timeouts
 from corral.system.metrics.exposition import GAUGE, LazySamples, Metric, Sample
 from corral.system.turns import Turn, in_turns
 
@@ -25,8 +26,6 @@ if TYPE_CHECKING:
 
 _CONSUMER: Final = -1
 """``replica_id`` of a request that is not a follower's."""
-_ANSWER_S: Final = 2.0
-"""Prometheus waits 10 seconds by default."""
 
 _GROUP_US: Final = 2
 _PARTITION_US: Final = 2
@@ -144,7 +143,8 @@ async def _find_ends(broker: Broker, wanted: Iterable[PartitionKey]) -> _Ends:
         elif (leader := broker.metadata.leader(topic, index)) >= 0:
             elsewhere.setdefault(leader, {}).setdefault(topic, []).append(index)
     requests = [
-        ask_for_ends(partial(broker.links.ask, leader), _CONSUMER, topics, _ANSWER_S)
+        # Prometheus waits 10 seconds by default.
+        ask_for_ends(partial(broker.links.ask, leader), _CONSUMER, topics, timeouts.probe_s())
         for leader, topics in elsewhere.items()
         if leader != broker.node_id
     ]

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Final
 
 from corral.client import State
 from corral.kafka.admin.safe_stop import StopCheck, responding_brokers
+from corral.system import timeouts
 from corral.system.safe_stop import Cause, Obstacle
 from corral.system.turns import in_turns
 
 if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
 
-_PROBE_S: Final = 3.0
 _PARTITION_US: Final = 3
 
 
@@ -77,7 +77,7 @@ async def stop_obstacles(broker: Broker | None, *, shows_names: bool) -> list[Ob
     if broker is None or not broker.is_started:
         return [Obstacle(Cause.UNKNOWN, "the broker is starting or stopping")]
     metadata, node_id = broker.metadata, broker.node_id
-    others = await responding_brokers(metadata.brokers.keys() - {node_id}, broker.links.ask, _PROBE_S)
+    others = await responding_brokers(metadata.brokers.keys() - {node_id}, broker.links.ask, timeouts.query_s())
     # The metadata of a broker that is cut off may be old.
     if problems := list(_problems(broker)):
         return [Obstacle(Cause.UNKNOWN, problem) for problem in problems]

@@ -9,6 +9,7 @@ import ssl
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from corral.system import timeouts
 from corral.system.backoff import Backoff
 from corral.system.http.client import fetch
 from corral.system.settings.redaction import redact_url
@@ -23,8 +24,6 @@ if TYPE_CHECKING:
 
 log: Final = logging.getLogger(__name__)
 
-_LIMIT_S: Final = 10.0
-"""For an answer of the server."""
 _ANSWER_BYTES_MAX: Final = 1 << 20
 _SHORTEST_PAUSE_S: Final = 0.01
 
@@ -100,7 +99,7 @@ class TokenKeys:
             data = file.read_bytes()
         else:
             data = fetch(
-                self._url, timeout_s=_LIMIT_S, max_bytes=_ANSWER_BYTES_MAX, context=self._context
+                self._url, timeout_s=timeouts.request_s(), max_bytes=_ANSWER_BYTES_MAX, context=self._context
             ).successful_body()
         found = json.loads(data)
         if not isinstance(found, dict) or not isinstance(found.get("keys"), list):

@@ -24,6 +24,7 @@ from corral.kafka.tiers.ownership import Ownership
 from corral.kafka.tiers.stores import StoreError, open_store
 from corral.kafka.tiers.threads import Threads
 from corral.kafka.tiers.tier import Tier, TierContext
+from corral.system import timeouts
 from corral.system.backoff import Backoff
 from corral.system.errors import StorageError
 from corral.system.metrics.rates import Rate
@@ -45,8 +46,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-_RELEASE_S: Final = 5.0
-"""How long a stop waits for the store to take the last heartbeat."""
 _USE: Final = "use the store"
 _DELETE: Final = "delete in the store"
 _PARTITIONS_AT_ONCE: Final = 50
@@ -333,7 +332,7 @@ class Tiers:
     async def release(self) -> None:
         """Write the last heartbeat of a clean stop, after the broker has left the cluster."""
         with suppress(StoreError, TimeoutError):
-            async with asyncio.timeout(_RELEASE_S):
+            async with asyncio.timeout(timeouts.query_s()):
                 await self._heartbeat.release()
 
     async def stop(self) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from corral.kafka.admin.identity import Identity
 from corral.kafka.client.errors import ClientError, UnavailableError
@@ -16,6 +16,7 @@ from corral.kafka.protocol.partitions import EARLIEST, LATEST, TopicPartition
 from corral.move.checkpoints.topic import SLOTS, fetch_progress, write_state
 from corral.move.copy.loop_prevention import moves_from
 from corral.move.state import BINDING, Binding, binding_of
+from corral.system import timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
@@ -23,7 +24,6 @@ if TYPE_CHECKING:
     from corral.kafka.copying.client import CopyClient
     from corral.move.checkpoints.ranges import OffsetMap
 
-_COMPARING_S: Final = 10.0
 
 log = logging.getLogger("corral.move")
 
@@ -73,7 +73,7 @@ async def find_conflicts(
         )
     unbound = {topic for topic in begun if not all(side.topic_id for side in bindings.get(topic, unknown))}
     doubtful = {each: copied for each, copied in maps.items() if each.topic in unbound and not reasons[each.topic]}
-    found = await find_contradictions(source, target, move, doubtful, limit_s=None)
+    found = await find_contradictions(source, target, move, doubtful, has_timeout=False)
     reasons |= {partition.topic: reason for partition, reason in found.items()}
     return {topic: describe_conflict(topic, reason) for topic, reason in sorted(reasons.items()) if reason}
 
@@ -92,12 +92,12 @@ async def find_contradictions(
     move: str,
     maps: Mapping[TopicPartition, OffsetMap],
     *,
-    limit_s: float | None = _COMPARING_S,
+    has_timeout: bool = True,
 ) -> dict[TopicPartition, str]:
     """Why a log cannot be the one that its checkpoint was written for. Raises ClientError, CopyError.
 
     A log can lose its end and keep its id: after an unclean election, or with a disk from a snapshot. Then other
-    records get the same offsets. ``limit_s`` is for reading the last copied records, which may be in a slow remote log.
+    records get the same offsets. The timeout is for reading the last copied records, which may be in a slow remote log.
     """
     if not maps:
         return {}
@@ -124,7 +124,7 @@ async def find_contradictions(
             if not firsts[partition] < after <= ends[partition]:
                 readable.pop(partition, None)
     try:
-        async with asyncio.timeout(limit_s):
+        async with asyncio.timeout(timeouts.request_s() if has_timeout else None):
             for partition in sorted(readable.keys() - reasons.keys()):
                 if await _has_other_last(source, target, partition, maps[partition]):
                     reasons[partition] = (

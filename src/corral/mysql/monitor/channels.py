@@ -14,6 +14,7 @@ from email.utils import formatdate, getaddresses, make_msgid, parseaddr
 from typing import TYPE_CHECKING, Final, Protocol
 
 from corral.mysql.monitor.alarms import Occasion
+from corral.system import timeouts
 from corral.system.clock import REAL_CLOCK, Clock
 from corral.system.http.client import fetch
 from corral.system.http.retry_after import retry_after_s
@@ -24,7 +25,6 @@ from corral.system.tls.contexts import client_context
 if TYPE_CHECKING:
     from corral.mysql.monitor.alarms import Notice
 
-_PATIENCE_S: Final = 10.0
 _RESPONSE_BYTES_MAX: Final = 1 << 20
 _MAIL_SCHEMES: Final = ("smtp", "smtps")
 
@@ -123,9 +123,11 @@ class Mail:
         server = parse_url(self.url, _MAIL_SCHEMES)
         connection: smtplib.SMTP
         if server.scheme == "smtps":
-            connection = smtplib.SMTP_SSL(server.host, server.port or 0, timeout=_PATIENCE_S, context=client_context())
+            connection = smtplib.SMTP_SSL(
+                server.host, server.port or 0, timeout=timeouts.request_s(), context=client_context()
+            )
         else:
-            connection = smtplib.SMTP(server.host, server.port or 0, timeout=_PATIENCE_S)
+            connection = smtplib.SMTP(server.host, server.port or 0, timeout=timeouts.request_s())
         with connection:
             # A relay on this machine usually has a self-signed certificate, and without a password nothing is at risk.
             if server.scheme == "smtp" and (server.credentials is not None or not is_loopback(server.host)):
@@ -167,7 +169,7 @@ class Webhook:
             raise UndeliveredError(f"the webhook has asked for a pause, which lasts another {left_s:.0f} s", self)
         body = notice._asdict() | {"occasion": notice.occasion.value, "text": sentence(notice), "problem": notice.text}
         content, headers = json.dumps(body).encode(), {"Content-Type": "application/json"}
-        response = fetch(self.url, content, headers, timeout_s=_PATIENCE_S, max_bytes=_RESPONSE_BYTES_MAX)
+        response = fetch(self.url, content, headers, timeout_s=timeouts.request_s(), max_bytes=_RESPONSE_BYTES_MAX)
         if not response.is_success:
             until_s = self.clock.monotonic_s() + retry_after_s(response.headers, self.clock.wall_s())
             self._paused_until_s = max(self._paused_until_s, until_s)
@@ -188,4 +190,4 @@ class Command:
             "CORRAL_PROBLEM": notice.kind,
             "CORRAL_TEXT": sentence(notice),
         }
-        subprocess.run(self.arguments, env=os.environ | described, timeout=_PATIENCE_S, check=True)
+        subprocess.run(self.arguments, env=os.environ | described, timeout=timeouts.request_s(), check=True)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from corral.mysql.servers import CONNECT_TIMEOUT_S, connect, disconnect, query
+from corral.mysql.servers import connect, disconnect, query
+from corral.system import timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Collection
@@ -20,7 +21,7 @@ def find_delay(side: str, address: Address, sessions: Collection[int]) -> str | 
 
     A server shows a user his own sessions without further rights. Raises pymysql.MySQLError.
     """
-    connection = connect(address, read_timeout=CONNECT_TIMEOUT_S)
+    connection = connect(address, read_timeout=timeouts.connect_s())
     try:
         # The columns: Id, User, Host, db, Command, Time, State, Info
         rows = [

@@ -22,6 +22,7 @@ from corral.kafka.protocol.partitions import LATEST
 from corral.kafka.security.acls import Operation
 from corral.mysql.findings import Finding, some
 from corral.mysql.schema.selection import TableName
+from corral.system import timeouts
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.providers import read_resolved
 from corral.system.tls.key_stores import read_key, read_trusted
@@ -41,7 +42,6 @@ _CONNECTION_KEY: Final = re.compile(r"(enable\.)?(ssl|sasl)\..+|security\.protoc
 _STORE_KEY: Final = re.compile(r"ssl\.(truststore|keystore|ca|certificate|key)\..+")
 _ILLEGAL: Final = re.compile(r"[^a-zA-Z0-9._-]")
 _NAME_MAX: Final = 249
-_CHECK_S: Final = 10.0
 _POLICY: Final = "cleanup.policy"
 
 
@@ -77,7 +77,7 @@ def client_properties(topics: Topics) -> ClientProperties:
 
 
 def _client(topics: Topics) -> KafkaClient:
-    return KafkaClient(client_properties(topics), CLIENT_ID, retry_s=_CHECK_S, fail_fast=True)
+    return KafkaClient(client_properties(topics), CLIENT_ID, retry_s=timeouts.request_s(), fail_fast=True)
 
 
 async def create_compacted(client: KafkaClient, name: str) -> None:
@@ -246,7 +246,9 @@ def check_topics(
     try:
         properties = client_properties(topics)
         check_tuning(properties, producer)
-        run_blocking(KafkaClient(properties, CLIENT_ID, retry_s=_CHECK_S, fail_fast=True), KafkaClient.metadata)
+        run_blocking(
+            KafkaClient(properties, CLIENT_ID, retry_s=timeouts.request_s(), fail_fast=True), KafkaClient.metadata
+        )
     except ConfigError as error:
         yield Finding(True, str(error), "correct this setting in topics.properties")
     except ClientError as error:

@@ -23,6 +23,7 @@ from corral.subtrees.lines import encode, ended_line, header_line, node_line, re
 from corral.subtrees.paths import is_within, parent_of
 from corral.subtrees.reading import Entry, Node
 from corral.subtrees.writing import Existing, Outcome, Tally, Writer, is_same_acl
+from corral.system import timeouts
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -33,7 +34,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-CONNECT_S: Final = 10.0
 _SESSION_S: Final = 30.0
 _REQUESTS_AT_ONCE: Final = 1000
 _ROUNDS: Final = 10
@@ -76,7 +76,10 @@ class Service(NamedTuple):
 
         async def in_session() -> T:
             async with client.connect(
-                self.address, session_timeout=_SESSION_S, connect_timeout=CONNECT_S, properties=self.properties
+                self.address,
+                session_timeout=_SESSION_S,
+                connect_timeout=timeouts.connect_s(),
+                properties=self.properties,
             ) as zookeeper:
                 return await work(zookeeper)
 

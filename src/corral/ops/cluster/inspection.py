@@ -12,9 +12,10 @@ from corral.kafka.admin.configs import min_insync_replicas
 from corral.kafka.admin.quorum import describe_quorum
 from corral.kafka.admin.replicas import list_reassignments
 from corral.kafka.admin.safe_stop import probe_brokers
-from corral.kafka.client.client import CONNECT_TIMEOUT_S, KafkaClient
+from corral.kafka.client.client import KafkaClient
 from corral.kafka.client.errors import ClientError
 from corral.ops.cluster.report import ClusterReport
+from corral.system import timeouts
 from corral.system.net.dialing import dial
 
 if TYPE_CHECKING:
@@ -41,7 +42,7 @@ def inspect_cluster(properties: ClientProperties) -> ClusterReport:
 async def _inspect(client: KafkaClient) -> ClusterReport:
     state = await describe_cluster(client)
     quorum = await describe_quorum(client)
-    responding = await probe_brokers(client, state.brokers, CONNECT_TIMEOUT_S)
+    responding = await probe_brokers(client, state.brokers, timeouts.connect_s())
     lacking = _lacking_brokers(state)
     # Other brokers count one that has ended until its ZooKeeper session expires.
     ended = {broker for broker in lacking if await _refuses_connections(state.brokers[broker])}
@@ -79,7 +80,7 @@ def _without_adding(partition: PartitionState, moves: dict[TopicPartition, Reass
 async def _refuses_connections(address: Address) -> bool:
     """Whether nothing listens at an address. False if it is not known."""
     try:
-        transport, _ = await dial(asyncio.Protocol, *address, timeout_s=CONNECT_TIMEOUT_S)
+        transport, _ = await dial(asyncio.Protocol, *address, timeout_s=timeouts.connect_s())
     except OSError as error:
         return isinstance(error, ConnectionRefusedError)
     transport.abort()

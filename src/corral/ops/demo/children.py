@@ -14,6 +14,7 @@ from corral.ops.demo import guardian
 from corral.ops.errors import OpsError
 from corral.system.backoff import Backoff
 from corral.system.child_python import python_command
+from corral.system.timeouts import SCALE_VARIABLE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -90,7 +91,9 @@ class Children:
         log = self.directory / f"{name.replace(' ', '-')}.log"
         # The user's settings for other clusters, such as CORRAL_COMMAND_CONFIG or KAFKA_OPTS, must not apply.
         inherited = {
-            key: value for key, value in os.environ.items() if not key.startswith(("CORRAL_", "KAFKA_", "OTEL_"))
+            key: value
+            for key, value in os.environ.items()
+            if key == SCALE_VARIABLE or not key.startswith(("CORRAL_", "KAFKA_", "OTEL_"))
         }
         with log.open("wb") as output:
             try:

@@ -23,13 +23,14 @@ from corral.ops.cluster.report import Condition
 from corral.ops.doctor import machine
 from corral.ops.doctor.certificates import check_certificates
 from corral.ops.doctor.controllers import check_controllers
-from corral.ops.doctor.coordination import TIMEOUT_S, ask_member, no_quorum, try_session
+from corral.ops.doctor.coordination import ask_member, no_quorum, try_session
 from corral.ops.doctor.findings import Finding, Level, advice, error, warning
 from corral.ops.doctor.tiers import check_published_problems, check_store_access
 from corral.ops.doctor.znode_acls import check_znode_acls
 from corral.ops.processes.broker_program import ask_broker, broker_id_of, pid_file_in
 from corral.ops.processes.node_status import ask_controller
 from corral.ops.processes.server_arguments import reachable
+from corral.system import timeouts
 from corral.system.net.address import Address
 from corral.system.settings.errors import ConfigError
 
@@ -164,7 +165,7 @@ async def _check_registrations(config: BrokerConfig) -> list[Finding]:
     own_id = broker_id_of(config)
     own_endpoints = {(each.host, each.port) for each in config.network.advertised_addresses}
     try:
-        async with metadata_client(config, TIMEOUT_S) as zookeeper:
+        async with metadata_client(config, timeouts.query_s()) as zookeeper:
             names = await zookeeper.get_children("/brokers/ids")
             copies = config.internal_topics.offsets_topic_replication_factor
             min_isr = TopicConfigs(config.broker_id, config.texts)[OFFSETS].min_insync_replicas
@@ -258,7 +259,7 @@ def _check_advertised(config: BrokerConfig, *, is_running: bool) -> Iterator[Fin
         try:
             socket.getaddrinfo(address.host, address.port)
             if is_running:
-                socket.create_connection((address.host, address.port), TIMEOUT_S).close()
+                socket.create_connection((address.host, address.port), timeouts.query_s()).close()
         except socket.gaierror:
             problem = f"{address.host} is not a known host"
         except OSError as failure:

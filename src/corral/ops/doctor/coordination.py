@@ -19,6 +19,7 @@ from corral.ops.processes.local_tls import local_context
 from corral.ops.processes.programs import pid_file_in
 from corral.ops.processes.server_arguments import local_address
 from corral.ops.processes.server_status import parse_srvr
+from corral.system import timeouts
 from corral.system.disk.lock import LOCK_FILE
 from corral.system.net.address import Address
 from corral.system.net.four_letter_words import NO_QUORUM, lacks_quorum, send_word
@@ -34,7 +35,6 @@ if TYPE_CHECKING:
     from corral.zookeeper.server.config import Reading, ServerConfig
     from corral.zookeeper.server.config.membership import Member
 
-TIMEOUT_S: Final = 5.0
 _LAG_MAX: Final = 10_000
 """Transactions that a member may be behind while others write."""
 _SNAPSHOTS_MANY: Final = 50
@@ -221,7 +221,7 @@ def ask_member(name: str, host: str, port: int, tls: SSLContext | None = None) -
     """Ask a server for its state."""
     address = str(Address(host, port))
     try:
-        response = asyncio.run(send_word(Address(host, port), "srvr", TIMEOUT_S, tls))
+        response = asyncio.run(send_word(Address(host, port), "srvr", timeouts.query_s(), tls))
     except socket.gaierror:
         return MemberStatus(name, address, {}, f"{host} is not a known host")
     except OSError as problem:
@@ -237,7 +237,7 @@ async def try_session(address: str, properties: Mapping[str, str] | Path) -> Mem
     from corral import client
 
     try:
-        async with client.connect(address, connect_timeout=TIMEOUT_S, properties=properties):
+        async with client.connect(address, connect_timeout=timeouts.query_s(), properties=properties):
             return MemberStatus(address, address, {"Mode": "running"})
     except (client.KeeperError, OSError, TimeoutError, ConfigError) as problem:
         return MemberStatus(address, address, {}, str(problem))
@@ -273,7 +273,7 @@ def probe_election_port(name: str, host: str, port: int) -> MemberStatus:
     """Whether a member runs, as far as its port for elections shows."""
     address = str(Address(host, port))
     try:
-        socket.create_connection((host, port), TIMEOUT_S).close()
+        socket.create_connection((host, port), timeouts.query_s()).close()
     except OSError as problem:
         return MemberStatus(name, address, {}, f"{address}: {problem.strerror or problem}")
     return MemberStatus(name, address, {"Mode": "running"})
@@ -352,7 +352,7 @@ async def find_members(host: str, port: int) -> Mapping[int, Member]:
     from corral.system.settings.sources import Entry, Layer
 
     try:
-        async with client.connect(str(Address(host, port)), connect_timeout=TIMEOUT_S) as connection:
+        async with client.connect(str(Address(host, port)), connect_timeout=timeouts.query_s()) as connection:
             text = (await connection.get_config()).data.decode("utf-8", "replace")
     except (client.KeeperError, OSError, TimeoutError):
         return {}

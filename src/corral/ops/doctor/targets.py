@@ -7,11 +7,12 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from corral.ops.doctor.coordination import TIMEOUT_S, ask_member, check_address, check_server, try_session
+from corral.ops.doctor.coordination import ask_member, check_address, check_server, try_session
 from corral.ops.doctor.findings import Finding, advice, error
 from corral.ops.errors import OpsError
 from corral.ops.processes.file_kinds import is_broker_file
 from corral.ops.processes.server_status import ask_status
+from corral.system import timeouts
 from corral.system.net.address import Address, parse_address
 from corral.system.settings.errors import ConfigError
 
@@ -92,16 +93,16 @@ def _examine_address(host: str, port: int) -> Iterable[Finding]:
 
     # Servers log what they do not understand, so the question that fits the port comes first.
     is_broker = port in _BROKER_PORTS and ask_broker(host, port).mode is not None
-    if not is_broker and ask_status(Address(host, port), TIMEOUT_S).is_running:
+    if not is_broker and ask_status(Address(host, port), timeouts.query_s()).is_running:
         return check_address(host, port)
     if is_broker or ask_broker(host, port).mode is not None:
         return check_cluster(str(Address(host, port)))
-    if certificate_of(host, port, TIMEOUT_S) is not None:
+    if certificate_of(host, port, timeouts.query_s()) is not None:
         rest = advice(
             "the port takes only TLS, so only its certificate was checked",
             "other problems are not in this list",
             "add --command-config FILE with the settings of a client",
         )
-        return [*check_shown_certificate(host, port, TIMEOUT_S), rest]
+        return [*check_shown_certificate(host, port, timeouts.query_s()), rest]
     reason = ask_member("", host, port).problem
     return [error(f"no server answers: {reason}", "no client is served", "start the server, or check the address")]

@@ -14,8 +14,8 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.tiers import znodes
 from corral.kafka.tiers.stores import StoreError
 from corral.ops.broker_metadata import metadata_client
-from corral.ops.doctor.coordination import TIMEOUT_S
 from corral.ops.doctor.findings import Finding, error, warning
+from corral.system import timeouts
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ async def check_published_problems(config: BrokerConfig) -> list[Finding]:
     findings = []
     # Whether the coordination service works is checked elsewhere.
     with suppress(KeeperError, StoreError, OSError, ConfigError):
-        async with metadata_client(config, TIMEOUT_S) as zookeeper:
+        async with metadata_client(config, timeouts.query_s()) as zookeeper:
             for path in await znodes.children(zookeeper, znodes.PROBLEMS):
                 findings += [
                     warning(

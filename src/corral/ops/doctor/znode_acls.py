@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from corral import client
 from corral.kafka.security.znode_acls import BROKER_TREES, is_exposed, read_acls, walk_acls
-from corral.ops.doctor.coordination import TIMEOUT_S
 from corral.ops.doctor.findings import Finding, advice, warning
+from corral.system import timeouts
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ async def check_znode_acls(config: BrokerConfig) -> list[Finding]:
         )
     address, properties = config.zookeeper.zookeeper_connect, security.properties(config.texts)
     try:
-        async with client.connect(address, connect_timeout=TIMEOUT_S, properties=properties) as zookeeper:
+        async with client.connect(address, connect_timeout=timeouts.query_s(), properties=properties) as zookeeper:
             acls = await read_acls(zookeeper, ["/"])
             async for batch in walk_acls(zookeeper, BROKER_TREES):
                 acls |= batch

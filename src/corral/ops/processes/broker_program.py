@@ -17,7 +17,8 @@ from corral.ops.processes.ensemble_status import with_ensemble
 from corral.ops.processes.local_tls import local_context
 from corral.ops.processes.pidfile import PidFile
 from corral.ops.processes.server_arguments import reachable
-from corral.ops.processes.server_status import PROBE_S, ServerStatus
+from corral.ops.processes.server_status import ServerStatus
+from corral.system import timeouts
 from corral.system.child_python import python_command
 from corral.system.errors import StorageError
 from corral.system.net.address import Address
@@ -117,7 +118,7 @@ def ask_broker(host: str, port: int, tls: TlsSettings | None = None, *, must_hav
     status = ServerStatus(str(Address(host, port)), kind="broker")
     is_ready = False
     try:
-        plain = socket.create_connection((host, port), PROBE_S)
+        plain = socket.create_connection((host, port), timeouts.probe_s())
         with plain, plain if tls is None else local_context(tls).wrap_socket(plain) as connection:
             connection.sendall(API_VERSIONS)
             with connection.makefile("rb") as responses:

@@ -8,12 +8,13 @@ import socket
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
+from corral.system import timeouts
+
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from corral.ops.processes.pidfile import PidFile
 
-_PROBE_S: Final = 2.0
 _ROOM_MIN_BYTES: Final = 4 << 20
 """Programs stop before a disk is full to the last byte: the next write does not fit."""
 _LOG_TAIL_BYTES: Final = 64 << 10
@@ -86,7 +87,7 @@ def is_suspended(process: int | None) -> bool:
 def is_port_taken(address: tuple[str, int]) -> bool:
     """Whether something listens at an address."""
     try:
-        with socket.create_connection(address, _PROBE_S):
+        with socket.create_connection(address, timeouts.probe_s()):
             return True
     except OSError:
         return False

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 
 from corral.client.security import read_security
 from corral.client.session.addresses import parse_hosts
-from corral.ops.processes.server_status import PROBE_S, READ_ONLY, parse_srvr
+from corral.ops.processes.server_status import READ_ONLY, parse_srvr
+from corral.system import timeouts
 from corral.system.net.four_letter_words import send_word
 
 if TYPE_CHECKING:
@@ -30,7 +31,9 @@ async def _any_serves(config: BrokerConfig) -> bool:
 
     async def serves(address: Address) -> bool:
         try:
-            response = await send_word(address, "srvr", PROBE_S, None if contexts is None else contexts.current())
+            response = await send_word(
+                address, "srvr", timeouts.probe_s(), None if contexts is None else contexts.current()
+            )
         except OSError:
             return False
         return parse_srvr(response).get("Mode") not in (None, READ_ONLY)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ssl
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from corral.ops.errors import OpsError
 from corral.ops.processes.background import Program
@@ -12,6 +12,7 @@ from corral.ops.processes.pidfile import PidFile
 from corral.ops.processes.server_arguments import LOOPBACKS
 from corral.ops.processes.server_status import ServerStatus
 from corral.registry.config import read_config
+from corral.system import timeouts
 from corral.system.child_python import python_command
 from corral.system.http.client import fetch
 from corral.system.net.address import Address
@@ -21,8 +22,6 @@ from corral.system.tls.contexts import TlsSettings, make_context
 if TYPE_CHECKING:
     from corral.ops.processes.server_arguments import ServerArguments
     from corral.registry.config import RegistryConfig
-
-_PROBE_S: Final = 10.0
 
 
 def pid_file_for(path: Path, args: ServerArguments) -> PidFile:
@@ -43,7 +42,7 @@ def registry_program(path: Path, args: ServerArguments) -> Program:
     def ask() -> ServerStatus:
         url = f"{'https' if context else 'http'}://{address}/readyz"
         try:
-            response = fetch(url, timeout_s=_PROBE_S, max_bytes=4096, context=context, uses_proxy=False)
+            response = fetch(url, timeout_s=timeouts.request_s(), max_bytes=4096, context=context, uses_proxy=False)
         except OSError:
             return ServerStatus(str(address), kind="registry")
         return ServerStatus(str(address), True, "registry" if response.is_success else None, kind="registry")

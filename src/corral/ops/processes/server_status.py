@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.ops.processes.diagnosis import Diagnosis
 from corral.ops.processes.local_tls import local_context
+from corral.system import timeouts
 from corral.system.net.four_letter_words import send_word
 from corral.system.quorum_view import QuorumView
 
@@ -18,8 +19,6 @@ if TYPE_CHECKING:
     from corral.system.tls.contexts import TlsSettings
 
 
-PROBE_S: Final = 2.0
-"""How long to wait for a response."""
 READ_ONLY: Final = "read-only"
 """The mode of a member without a leader that serves clients that only read."""
 
@@ -93,8 +92,9 @@ class ServerStatus(NamedTuple):
         )
 
 
-def ask_status(address: Address, timeout_s: float = PROBE_S, tls: TlsSettings | None = None) -> ServerStatus:
+def ask_status(address: Address, timeout_s: float | None = None, tls: TlsSettings | None = None) -> ServerStatus:
     """Ask a server for its status. ``tls`` has the server's own settings if it needs TLS."""
+    timeout_s = timeout_s or timeouts.probe_s()
     try:
         response = asyncio.run(send_word(address, "srvr", timeout_s, None if tls is None else local_context(tls)))
     except OSError:

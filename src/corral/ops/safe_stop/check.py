@@ -13,6 +13,7 @@ from corral.ops.processes.local_tls import local_context
 from corral.ops.processes.programs import broker_arguments
 from corral.ops.processes.server_arguments import local_address, read_configuration
 from corral.ops.processes.server_status import parse_srvr
+from corral.system import timeouts
 from corral.system.backoff import Backoff
 from corral.system.net.four_letter_words import send_word
 from corral.system.safe_stop import STANDALONE, Cause, Obstacle
@@ -26,8 +27,6 @@ if TYPE_CHECKING:
     from corral.zookeeper.server.config import ServerConfig
 
 _CHECK_S: Final = 30.0
-_QUICK_CHECK_S: Final = 5.0
-"""The longest that a warning delays a stop."""
 
 
 async def find_obstacles(args: ServerArguments, wait_s: float = 0, *, is_quick: bool = False) -> list[Obstacle]:
@@ -37,7 +36,7 @@ async def find_obstacles(args: ServerArguments, wait_s: float = 0, *, is_quick: 
     """
     if (path := args.file(os.environ)) is not None and is_registry_file(path):
         raise OpsError(f"{path} is for a schema registry, which has neither a vote nor replicas to check")
-    limit_s = _QUICK_CHECK_S if is_quick else _CHECK_S
+    limit_s = timeouts.query_s() if is_quick else _CHECK_S
     check: Callable[[], Awaitable[list[Obstacle]]]
     if (broker := broker_arguments(args, os.environ)) is None:
         check = partial(_server_obstacles, read_configuration(args, is_to_run=False).config, is_quick=is_quick)

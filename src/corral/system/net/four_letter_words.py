@@ -7,6 +7,7 @@ import errno
 import os
 from typing import TYPE_CHECKING, Final
 
+from corral.system import timeouts
 from corral.system.net.dialing import dial
 
 if TYPE_CHECKING:
@@ -17,7 +18,6 @@ if TYPE_CHECKING:
 
 _RESPONSE_BYTES_MAX: Final = 64 << 20
 """Another kind of server may listen on the port, and send without end."""
-_EXPLAIN_S: Final = 2.0
 NO_QUORUM: Final = "runs, but has no quorum"
 
 
@@ -29,7 +29,7 @@ def lacks_quorum(response: str) -> bool:
 
 async def explain_missing_quorum(addresses: Sequence[Address], tls: Callable[[], SSLContext] | None) -> str:
     """Names the members that lack a quorum; empty if none does. They close a session's connection without a reason."""
-    asked = (send_word(address, "srvr", _EXPLAIN_S, None if tls is None else tls()) for address in addresses)
+    asked = (send_word(address, "srvr", timeouts.probe_s(), None if tls is None else tls()) for address in addresses)
     responses = zip(addresses, await asyncio.gather(*asked, return_exceptions=True), strict=True)
     found = [f"{address} {NO_QUORUM}" for address, text in responses if isinstance(text, str) and lacks_quorum(text)]
     return "; ".join([*found, "start a majority of the ensemble"]) if found else ""

@@ -14,6 +14,7 @@ import ssl
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from corral.system import timeouts
 from corral.system.disk.open_files import is_reserved
 from corral.system.metrics.instruments import HandshakeCounts
 from corral.system.tls.peer_names import check_address
@@ -27,8 +28,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-_LIMIT_S: Final = 10.0
-"""For a handshake."""
 _FAREWELL_S: Final = 5.0
 """How long a closed connection waits for the client to agree."""
 _PAUSE_S: Final = 1.0
@@ -61,8 +60,8 @@ class Handshakes:
         contexts: Contexts,
         limited_log: RateLimitedLog,
         *,
+        max_idle_s: float | None,
         takes_plain_text: bool = False,
-        max_idle_s: float | None = _LIMIT_S,
         checks_addresses: bool = False,
         allows_reverse_lookup: bool = False,
         note_refusal: Callable[[str, str], None] | None = None,
@@ -196,7 +195,7 @@ class Acceptor:
     async def _shake_hands(self, connected: socket.socket, host: str) -> None:
         handshakes = self._handshakes
         contexts = handshakes.contexts
-        secured = await shake_hands(connected, contexts.current(), _LIMIT_S)
+        secured = await shake_hands(connected, contexts.current(), timeouts.connect_s())
         try:
             if contexts.revocation is not None:
                 await contexts.revocation.check(secured.socket)

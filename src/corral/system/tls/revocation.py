@@ -20,6 +20,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
 from cryptography.x509 import ocsp
 from cryptography.x509.oid import AuthorityInformationAccessOID, ExtendedKeyUsageOID
 
+from corral.system import timeouts
 from corral.system.http.client import fetch
 
 if TYPE_CHECKING:
@@ -29,8 +30,6 @@ log = logging.getLogger(__name__)
 
 E = TypeVar("E", bound=x509.ExtensionType)
 
-_TIMEOUT_S: Final = 10.0
-"""For a response of the CA. The peer waits as long."""
 _RESPONSE_BYTES_MAX: Final = 64 << 20
 _CRL_CACHE_S: Final = 30.0
 """How long a CRL is cached, as in Java."""
@@ -157,7 +156,7 @@ def _query_ocsp(url: str, certificate: x509.Certificate, issuer: x509.Certificat
 
 
 def _fetch(url: str, body: bytes | None = None, headers: dict[str, str] | None = None) -> bytes:
-    return fetch(url, body, headers, timeout_s=_TIMEOUT_S, max_bytes=_RESPONSE_BYTES_MAX).successful_body()
+    return fetch(url, body, headers, timeout_s=timeouts.request_s(), max_bytes=_RESPONSE_BYTES_MAX).successful_body()
 
 
 def _read_crl(url: str) -> x509.CertificateRevocationList:

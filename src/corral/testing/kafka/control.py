@@ -15,6 +15,7 @@ from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.records.batch import read_records
 from corral.kafka.records.fetched import AbortedTransactions, whole_batches
 from corral.kafka.replication.coordinators import coordinator_partition
+from corral.system import timeouts
 from corral.system.backoff import Backoff
 from corral.system.errors import StorageError
 from corral.system.polling import loop_backoff
@@ -29,10 +30,8 @@ if TYPE_CHECKING:
     from corral.kafka.server.broker import Broker
     from corral.testing.kafka.program import BrokerProgram
 
-_CHANGE_LIMIT_MS: Final = 20_000
 _READ_BYTES: Final = 1 << 20
 _READ_COMMITTED: Final = 1
-_STORE_LIMIT_S: Final = 20.0
 _STORE_POLL_S: Final = 0.002
 _POLL_MAX_S: Final = 0.1
 
@@ -84,10 +83,10 @@ async def wait_for_leaders(program: BrokerProgram, topic: str, partitions: int) 
     """Wait until this broker knows the leaders of a topic."""
     broker = _broker(program)
     is_known = await broker.member.topics.wait_until(
-        lambda: broker.metadata.has_leaders(topic, range(partitions)), _CHANGE_LIMIT_MS
+        lambda: broker.metadata.has_leaders(topic, range(partitions)), round(timeouts.change_s() * 1000)
     )
     if not is_known:
-        raise ServerError(f"{topic} has partitions without a leader after {_CHANGE_LIMIT_MS // 1000} s")
+        raise ServerError(f"{topic} has partitions without a leader after {timeouts.change_s():.0f} s")
 
 
 async def records(program: BrokerProgram, topic: str, partitions: Collection[int] | None = None) -> list[StoredRecord]:
@@ -102,10 +101,10 @@ async def records(program: BrokerProgram, topic: str, partitions: Collection[int
         if partition is None:
             continue
         try:
-            async with asyncio.timeout(_STORE_LIMIT_S):
+            async with asyncio.timeout(timeouts.change_s()):
                 found += await _committed_records(partition)
         except (StorageError, TimeoutError) as error:
-            reason = str(error) or f"the remote store has not sent them within {_STORE_LIMIT_S:.0f} s"
+            reason = str(error) or f"the remote store has not sent them within {timeouts.change_s():.0f} s"
             raise ServerError(f"cannot read the records of {topic}-{number}: {reason}") from None
     return found
 
@@ -138,10 +137,10 @@ async def _committed_records(partition: Partition) -> list[StoredRecord]:
 async def groups(program: BrokerProgram) -> dict[str, GroupInfo]:
     """All groups with their committed offsets, by group id. A new coordinator has to load them first."""
     coordinator = _broker(program).groups
-    backoff = Backoff(_STORE_POLL_S, _POLL_MAX_S, timeout_s=_STORE_LIMIT_S, clock=asyncio.get_running_loop().time)
+    backoff = Backoff(_STORE_POLL_S, _POLL_MAX_S, timeout_s=timeouts.change_s(), clock=asyncio.get_running_loop().time)
     while coordinator.is_loading:
         if backoff.expired:
-            raise ServerError(f"the groups were not loaded within {_STORE_LIMIT_S:.0f} s")
+            raise ServerError(f"the groups were not loaded within {timeouts.change_s():.0f} s")
         await asyncio.sleep(backoff.next())
     return {
         group.group_id: GroupInfo(
@@ -181,8 +180,8 @@ async def clear(program: BrokerProgram) -> None:
     names = list(broker.metadata.topics)
     for name in names:
         await broker.member.topics.delete(name)
-    if not await broker.member.topics.wait_until_deleted(names, _CHANGE_LIMIT_MS):
-        raise ServerError(f"the topics were not deleted within {_CHANGE_LIMIT_MS // 1000} s")
+    if not await broker.member.topics.wait_until_deleted(names, round(timeouts.change_s() * 1000)):
+        raise ServerError(f"the topics were not deleted within {timeouts.change_s():.0f} s")
 
 
 def _broker(program: BrokerProgram) -> Broker:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from corral.sasl.digest_md5 import DigestClient, DigestServer
 from corral.sasl.exchange import AuthenticationError
 from corral.sasl.kerberos import KerberosClient, KerberosServer
+from corral.system import timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
@@ -32,8 +33,6 @@ _ERROR: Final = -1
 _TOKEN_MAX_BYTES: Final = 64 << 10
 _SERVICE: Final = "zookeeper-quorum"
 _REALM: Final = "zk-quorum-sasl-md5"
-_UNDECIDED_S: Final = 5.0
-"""A member that sends nothing for so long does not want to log in."""
 _SILENT: Final = "it does not log in, and quorum.auth.serverRequireSasl=true"
 
 log = logging.getLogger(__name__)
@@ -80,7 +79,8 @@ class MemberLogins:
         if self._sasl is None:
             return b""
         try:
-            async with asyncio.timeout(_UNDECIDED_S):
+            # A member that sends nothing in this time does not want to log in.
+            async with asyncio.timeout(timeouts.query_s()):
                 first = await reader.readexactly(len(_FIRST))
         except (TimeoutError, EOFError):
             if self._demands:

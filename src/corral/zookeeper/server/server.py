@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from corral.jute.errors import ErrorCode
 from corral.jute.ops import OpCode
 from corral.jute.primitives import hex64
+from corral.system import timeouts
 from corral.system.disk.filesystem import REAL, FileSystem
 from corral.system.errors import StorageError
 from corral.system.host import Machine
@@ -64,8 +65,6 @@ STANDALONE_SERVER_ID: Final = 1
 """Goes into session ids; Apache's standalone server uses the same."""
 _SWEEP_INTERVAL_S: Final = 1.0
 _POLL_S: Final = 0.001
-STOP_LIMIT_S: Final = 10.0
-"""The longest time that :meth:`Server.stop` waits for the disk."""
 
 
 class Server:
@@ -362,7 +361,7 @@ class Server:
     async def stop(self) -> None:
         """Commit and answer all requests received so far, then close everything.
 
-        If the disk does not answer within :data:`STOP_LIMIT_S`, the server stops without it, and ``failed`` says so.
+        If the disk does not answer in time, the server stops without it, and ``failed`` says so.
         The writes that waited for the disk were never acknowledged.
         """
         if self.stopped.is_set():
@@ -377,9 +376,9 @@ class Server:
         self._timers.clear()
         for connection in list(self.connections):
             connection.stop_reading()
-        if not await poll_until(self._has_drained, _POLL_S, timeout_s=STOP_LIMIT_S):
+        if not await poll_until(self._has_drained, _POLL_S, timeout_s=timeouts.stop_s()):
             self.failed = StorageError(
-                f"the disk has not answered for {STOP_LIMIT_S:.0f} s; {self.pipeline.outstanding} writes were not"
+                f"the disk has not answered for {timeouts.stop_s():.0f} s; {self.pipeline.outstanding} writes were not"
                 " acknowledged",
                 self.database.log_directory,
             )

@@ -27,13 +27,6 @@ if TYPE_CHECKING:
     from corral.testing import Address, Server
 
 ESCAPES: Final = re.compile(rb"\x1b\[[0-9;?]*[a-zA-Z]")
-PATIENT_COMPLETION: Final = f"""
-from unittest.mock import patch
-from corral.cli.main import main
-
-with patch("corral.cli.shell.completion._PATIENCE_S", {PATIENCE_S}):
-    main()
-"""
 
 
 def test_lines_from_standard_input(zookeeper_shared: Address) -> None:
@@ -204,7 +197,7 @@ class Terminal:
             "COLUMNS": "200",
         }
         self.process = subprocess.Popen(
-            [sys.executable, "-c", PATIENT_COMPLETION, "shell", "-server", str(address), *arguments],
+            [sys.executable, "-m", "corral", "shell", "-server", str(address), *arguments],
             stdin=slave,
             stdout=slave,
             stderr=slave,

@@ -23,6 +23,7 @@ from corral.node.member import Member
 from corral.node.startup import read_storage
 from corral.ops.processes.broker_arguments import BrokerArguments
 from corral.ops.processes.broker_services import make_services
+from corral.system import timeouts
 from corral.system.disk.lock import DirectoryLock
 from corral.system.errors import StorageError
 from corral.system.host import Machine
@@ -62,6 +63,7 @@ class Node:
             controllers = f"controller.quorum.bootstrap.servers={','.join(f'127.0.0.1:{p}' for p in ports.values())}"
         self.file.write_text(
             f"process.roles={roles}\nnode.id={node_id}\n{controllers}\ncontroller.listener.names=CONTROLLER\n"
+            "controller.quorum.fetch.timeout.ms=30000\n"
             f"listeners={','.join(listeners[role] for role in roles.split(','))}\nlog.dirs={self.logs}\n{more}"
         )
         write_identity(self.logs, node_id)
@@ -168,7 +170,7 @@ def test_running_and_wrong_nodes_are_refused(tmp_path, monkeypatch):
     assert "different clusters" in takeover(node, other, status=1)
     write_identity(other.logs, 3)
     assert "belongs to node 3" in takeover(other, status=1)
-    monkeypatch.setattr("corral.node.dialing._STATUS_TIMEOUT_S", 0.05)  # This listener never responds.
+    monkeypatch.setattr(timeouts, "probe_s", lambda: 0.05)  # This listener never responds.
     with socket.create_server(("127.0.0.1", node.controller_port)):
         assert "not Corral's runs at" in takeover(node, status=1)
         assert Takeover.read(node.logs) is None

@@ -14,6 +14,7 @@ import pytest
 from corral.jute.errors import ErrorCode
 from corral.jute.ops import OpCode, Xid
 from corral.jute.records import Acl, Id, SetAclRequest
+from corral.system import timeouts
 from corral.system.disk.filesystem import FileSystem
 from corral.system.errors import StorageError
 from corral.zookeeper.server.config import StorageConfig
@@ -372,7 +373,7 @@ def test_a_silent_session_still_expires_while_the_disk_hangs(tmp_path: Path, han
 def test_stop_with_a_hanging_disk_ends_and_says_why(
     tmp_path: Path, hanging: HangingFileSystem, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("corral.zookeeper.server.server.STOP_LIMIT_S", 0.5)
+    monkeypatch.setattr(timeouts, "stop_s", lambda: 0.5)
     caplog.set_level(logging.CRITICAL)
     with running(tmp_path, hanging) as server, Client(server.port) as writer:
         writer.do(OpCode.CREATE, create(b"/a", b"old"))

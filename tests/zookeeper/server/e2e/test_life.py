@@ -367,7 +367,7 @@ def test_failing_sync_ends_the_process(tmp_path: Path, monkeypatch: pytest.Monke
         writer.check(again.port)
 
 
-SHORT_STOP = "import corral.zookeeper.server.server as module; module.STOP_LIMIT_S = 1"
+SHORT_STOP = "from corral.system import timeouts; timeouts.stop_s = lambda: 1"
 
 
 @pytest.mark.slow

@@ -21,6 +21,7 @@ from corral.cli.shell.errors import CommandError
 from corral.cli.shell.shell import Command
 from corral.client import KeeperError
 from corral.client.session.addresses import parse_hosts
+from corral.system import timeouts
 from corral.system.net.four_letter_words import send_word
 
 if TYPE_CHECKING:
@@ -33,8 +34,6 @@ if TYPE_CHECKING:
     from corral.client import Client
     from corral.system.net.address import Address
 
-_TIMEOUT_S: Final = 2.0
-"""A server that does not answer in this time counts as down."""
 _INTERVAL_S: Final = 2.0
 _CONNECTIONS: Final = 10
 """The number of connections that are shown."""
@@ -95,13 +94,13 @@ async def take_sample(address: Address) -> Sample:
     """Take a sample of one server. If that fails, the sample has the reason."""
     sample = Sample(str(address), time.monotonic())
     try:
-        sample.figures = parse_figures(await send_word(address, "mntr", _TIMEOUT_S))
+        sample.figures = parse_figures(await send_word(address, "mntr", timeouts.probe_s()))
         if not sample.figures:
-            response = await send_word(address, "srvr", _TIMEOUT_S)
+            response = await send_word(address, "srvr", timeouts.probe_s())
             sample.figures = parse_figures(response)
             if not sample.figures:
                 sample.problem = response.strip().partition("\n")[0] or "no answer"
-        sample.connections = parse_connections(await send_word(address, "cons", _TIMEOUT_S))
+        sample.connections = parse_connections(await send_word(address, "cons", timeouts.probe_s()))
     except OSError as error:
         sample.problem = "no answer in time" if isinstance(error, TimeoutError) else error.strerror or str(error)
     return sample

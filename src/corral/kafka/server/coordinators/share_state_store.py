@@ -11,6 +11,7 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages import share_state
 from corral.kafka.server.coordinators.request_batcher import RequestBatcher
 from corral.kafka.server.handlers.groups.share_state import handle_state_request
+from corral.system import timeouts
 from corral.system.backoff import Backoff
 
 if TYPE_CHECKING:
@@ -23,8 +24,6 @@ if TYPE_CHECKING:
 
 _RETRY_S: Final = 0.05
 _RETRY_MAX_S: Final = 1.0
-_PATIENCE_S: Final = 20.0
-"""How long a request is repeated while the broker that keeps the state is being replaced."""
 _TRANSIENT: Final = (
     ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
     ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -135,7 +134,7 @@ class ShareStateStore:
     def _ask(self, key: ShareKey, request: Message, done: OnResult) -> None:
         """Ask the broker that keeps a state, again and again while it is being replaced."""
         loop = self._loop
-        give_up_at = loop.time() + _PATIENCE_S
+        give_up_at = loop.time() + timeouts.change_s()
         backoff = Backoff(_RETRY_S, _RETRY_MAX_S)
 
         def attempt() -> None:

@@ -28,6 +28,7 @@ from corral.kafka.protocol.messages.data import (
 from corral.kafka.records.budget import Budget
 from corral.kafka.server.missing_replicas import missing_replica_error
 from corral.kafka.tiers.stores import StoreError
+from corral.system import timeouts
 from corral.system.disk.cold_reads import ColdReads, NotCachedError
 from corral.system.errors import StorageError
 from corral.system.turns import Steps, Turn, gather_in_turns, in_turns
@@ -52,8 +53,6 @@ _EPOCHS_SINCE: Final = 4
 _NOT_AVAILABLE_SINCE: Final = 5
 _PARTITION_US: Final = 15
 _SEARCH_US: Final = 100
-_CHECK_WAIT_S: Final = 10
-"""How long a request waits for the check of segments whose headers may be wrong. Clients wait 30 s by default."""
 
 
 class Time(enum.IntEnum):
@@ -143,7 +142,8 @@ class LogOffsetHandlers:
         self, request: Request, response: ListOffsetsResponse, steps: Steps[None], pending: list[_Pending]
     ) -> None:
         await Turn().run(steps)
-        deadline = self.loop.time() + _CHECK_WAIT_S
+        # For the check of segments whose headers may be wrong. Clients wait 30 s by default.
+        deadline = self.loop.time() + timeouts.request_s()
 
         async def resolve(look_up: _Pending) -> None:
             search, tier, results, position = look_up

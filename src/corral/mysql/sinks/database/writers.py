@@ -20,6 +20,7 @@ import pymysql
 from corral.mysql.errors import ConflictError
 from corral.mysql.servers import disconnect, query
 from corral.mysql.sinks.database.batches import BEGIN, COMMIT, run_batch
+from corral.system import timeouts
 from corral.system.clock import REAL_CLOCK, Clock
 
 if TYPE_CHECKING:
@@ -31,8 +32,6 @@ _LOCKED: Final = (1205, 1213)
 """Another transaction has a lock that is needed."""
 _LOCK_WAIT_S: Final = 1
 """The shortest time that servers know."""
-_PATIENCE_S: Final = 20.0
-"""How long a transaction may wait for locks that other clients than this task have."""
 _JOIN_S: Final = 10.0
 
 
@@ -147,7 +146,8 @@ class Writers:
                 return
 
     def _apply(self, connection: Any, number: int, unit: Unit) -> None:
-        limit = self._clock.monotonic_s() + _PATIENCE_S
+        # For locks that other clients than this task have.
+        limit = self._clock.monotonic_s() + timeouts.change_s()
         while True:
             is_alone = self._committed == number
             try:

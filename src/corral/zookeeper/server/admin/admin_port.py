@@ -9,6 +9,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
 from corral.jute.paths import ROOT
+from corral.system import timeouts
 from corral.system.http.guard import PROBE_PATHS, HostPolicy, is_cross_site
 from corral.system.http.probes import probe_response, stop_response
 from corral.system.http.server import BODY_BYTES_MAX, HTML, HttpRequest, HttpResponse, HttpServer
@@ -87,6 +88,7 @@ class AdminPorts:
         return Handshakes(
             Contexts(tls),
             RateLimitedLog(machine.clock),
+            max_idle_s=timeouts.connect_s(),
             takes_plain_text=not admin.force_https,
             checks_addresses=clients.checks_host_names and clients.checks_names_of_clients,
             allows_reverse_lookup=clients.allows_reverse_lookup,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from corral.system import timeouts
 from corral.system.net.listeners import listen
 
 if TYPE_CHECKING:
@@ -41,6 +42,7 @@ class ClientSecurity:
             Handshakes,
             contexts,
             limited_log,
+            max_idle_s=timeouts.connect_s(),
             checks_addresses=secure.checks_host_names and secure.checks_names_of_clients,
             allows_reverse_lookup=secure.allows_reverse_lookup,
             note_refusal=note_refusal,

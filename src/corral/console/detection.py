@@ -10,6 +10,7 @@ from corral.client.session.addresses import parse_hosts
 from corral.console.errors import ConsoleError, UnavailableError
 from corral.console.words import ask_word
 from corral.system import timeouts
+from corral.system.net.word_responses import parse_srvr
 
 if TYPE_CHECKING:
     import ssl
@@ -42,7 +43,7 @@ async def is_for_brokers(text: str, tls: ssl.SSLContext | None = None) -> bool |
 
 async def _ask_srvr(host: str, port: int, _: ssl.SSLContext | None) -> bool | None:
     try:
-        is_server = "Zookeeper version" in await ask_word(host, port, "srvr")
+        is_server = parse_srvr(await ask_word(host, port, "srvr")).version is not None
     except UnavailableError as error:
         # A member without a leader says so.
         is_server = "it has no leader" in str(error)

@@ -12,6 +12,7 @@ from corral.cli.main import corral
 from corral.ops.doctor.coordination import MemberStatus, check_members
 from corral.ops.doctor.findings import Level
 from corral.system import timeouts
+from corral.system.net.word_responses import ServerStats
 from corral.testing import Broker, Ensemble, Server
 from tests.support.certificates import stranger, write_pem, write_trust
 from tests.support.interop.peers import free_port
@@ -88,11 +89,11 @@ def test_an_ensemble_without_a_quorum() -> None:
 
 
 def member(name: str, mode: str, zxid: int = 0x100000000, version: str = "3.9.5") -> MemberStatus:
-    return MemberStatus(name, f"{name}:2181", {"Mode": mode, "Zxid": hex(zxid), "Zookeeper version": f"{version}-x"})
+    return MemberStatus(name, f"{name}:2181", ServerStats(f"{version}-x", mode, zxid))
 
 
 def test_members_that_differ() -> None:
-    silent = MemberStatus("c", "c:2181", {}, "c:2181: Connection refused")
+    silent = MemberStatus("c", "c:2181", None, "c:2181: Connection refused")
     findings = list(check_members([member("a", "leader", 0x1000F0000), member("b", "follower"), silent]))
     assert [each.problem for each in findings] == [
         "c does not serve clients: c:2181: Connection refused",

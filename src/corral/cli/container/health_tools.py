@@ -27,6 +27,7 @@ from corral.system import timeouts
 from corral.system.backoff import Backoff
 from corral.system.net.address import Address, parse_address
 from corral.system.net.four_letter_words import send_word
+from corral.system.net.word_responses import parse_srvr
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -155,7 +156,7 @@ def zookeeper_ready(connect_string: str, timeout: float) -> None:
     async def serves() -> bool:
         requests = (send_word(address, "srvr", timeouts.query_s()) for address in addresses)
         responses = await asyncio.gather(*requests, return_exceptions=True)
-        return any(isinstance(response, str) and "Mode: " in response for response in responses)
+        return any(isinstance(response, str) and parse_srvr(response).mode for response in responses)
 
     def check() -> None:
         if not asyncio.run(serves()):

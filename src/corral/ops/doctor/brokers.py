@@ -134,7 +134,7 @@ def _check_coordination(config: BrokerConfig) -> Iterator[Finding]:
         yield from map(no_quorum, waiting)
         return
     yield from (no_quorum(each)._replace(level=Level.WARNING) for each in waiting)
-    silent = [each for each in responses if not each.fields and not each.lacks_quorum]
+    silent = [each for each in responses if each.stats is None]
     if len(silent) == len(responses):
         yield error(
             f"no server of zookeeper.connect answers: {'; '.join(each.problem for each in silent)}",

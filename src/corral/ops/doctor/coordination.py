@@ -18,11 +18,11 @@ from corral.ops.doctor.findings import Finding, advice, error, warning
 from corral.ops.processes.local_tls import local_context
 from corral.ops.processes.programs import pid_file_in
 from corral.ops.processes.server_arguments import local_address
-from corral.ops.processes.server_status import parse_srvr
 from corral.system import timeouts
 from corral.system.disk.lock import LOCK_FILE
 from corral.system.net.address import Address
-from corral.system.net.four_letter_words import NO_QUORUM, lacks_quorum, send_word
+from corral.system.net.four_letter_words import NO_QUORUM, send_word
+from corral.system.net.word_responses import ServerStats, parse_srvr
 from corral.system.settings.errors import ConfigError
 from corral.zookeeper.server.config.membership import read_membership
 from corral.zookeeper.storage.files import list_snapshots
@@ -46,26 +46,28 @@ class MemberStatus(NamedTuple):
 
     name: str
     address: str
-    fields: Mapping[str, str]
-    """The lines of ``srvr``; empty if it does not answer."""
+    stats: ServerStats | None
+    """None if it does not answer."""
     problem: str = ""
-    lacks_quorum: bool = False
-    """Whether it runs, and waits for the other members."""
+
+    @property
+    def lacks_quorum(self) -> bool:
+        """Whether it runs, and waits for the other members."""
+        return self.stats is not None and self.stats.lacks_quorum
 
     @property
     def mode(self) -> str:
         """leader, follower, observer, standalone or read-only; empty if no clients are served."""
-        return self.fields.get("Mode", "")
+        return (self.stats and self.stats.mode) or ""
 
     @property
     def version(self) -> str:
         """Apache's release, or that which Corral corresponds to."""
-        return self.fields.get("Zookeeper version", "").partition("-")[0]
+        return ((self.stats and self.stats.version) or "").partition("-")[0]
 
     @property
     def zxid(self) -> int:
-        text = self.fields.get("Zxid", "0x0")
-        return int(text, 16)
+        return (self.stats and self.stats.zxid) or 0
 
 
 def check_server(reading: Reading, config_path: Path) -> Iterator[Finding]:
@@ -97,16 +99,16 @@ def check_server(reading: Reading, config_path: Path) -> Iterator[Finding]:
     is_locked = machine.is_locked(config.data_dir / "version-2" / LOCK_FILE)
     if own.lacks_quorum and config.is_member:
         yield no_quorum(own)
-    elif not own.fields and is_locked:
+    elif own.stats is None and is_locked:
         remedy = "wait if it has just started; else read its log, and restart it"
         yield error(f"the server runs, but does not respond: {own.problem}", "no client is served", remedy)
-    elif not own.fields:
+    elif own.stats is None:
         taken = list(machine.check_port(host, port, "coordination server", "clientPort")) if port else []
         yield from taken
         if not taken:
             remedy = f"start it: corral start {shlex.quote(str(config_path))}"
             yield error(f"the server does not run: {own.problem}", "no client is served", remedy)
-    elif "corral" in own.fields.get("Zookeeper version", "") and not is_locked:
+    elif "corral" in (own.stats.version or "") and not is_locked:
         yield error(
             f"another server uses port {port}: not the one of dataDir={config.data_dir.absolute()}",
             "this server cannot start, and its clients see the data of the other one",
@@ -119,7 +121,7 @@ def check_server(reading: Reading, config_path: Path) -> Iterator[Finding]:
 def no_quorum(member: MemberStatus) -> Finding:
     """The finding about a member that waits for the others."""
     remedy = "leave it running; start a majority of the members, and check that they reach each other"
-    return error(member.problem, "clients cannot write there", member.fields.get("Election", remedy))
+    return error(member.problem, "clients cannot write there", (member.stats and member.stats.election) or remedy)
 
 
 def _hosts(config: ServerConfig) -> list[str]:
@@ -223,13 +225,13 @@ def ask_member(name: str, host: str, port: int, tls: SSLContext | None = None) -
     try:
         response = asyncio.run(send_word(Address(host, port), "srvr", timeouts.query_s(), tls))
     except socket.gaierror:
-        return MemberStatus(name, address, {}, f"{host} is not a known host")
+        return MemberStatus(name, address, None, f"{host} is not a known host")
     except OSError as problem:
-        return MemberStatus(name, address, {}, f"{address}: {problem.strerror or problem}")
-    fields = parse_srvr(response)
-    if lacks_quorum(response):
-        return MemberStatus(name, address, fields, f"{address} {NO_QUORUM}", lacks_quorum=True)
-    return MemberStatus(name, address, fields, "" if fields else f"{address} does not answer to admin commands")
+        return MemberStatus(name, address, None, f"{address}: {problem.strerror or problem}")
+    stats = parse_srvr(response)
+    if stats == ServerStats():
+        return MemberStatus(name, address, None, f"{address} does not answer to admin commands")
+    return MemberStatus(name, address, stats, f"{address} {NO_QUORUM}" if stats.lacks_quorum else "")
 
 
 async def try_session(address: str, properties: Mapping[str, str] | Path) -> MemberStatus:
@@ -238,9 +240,9 @@ async def try_session(address: str, properties: Mapping[str, str] | Path) -> Mem
 
     try:
         async with client.connect(address, connect_timeout=timeouts.query_s(), properties=properties):
-            return MemberStatus(address, address, {"Mode": "running"})
+            return MemberStatus(address, address, ServerStats(mode="running"))
     except (client.KeeperError, OSError, TimeoutError, ConfigError) as problem:
-        return MemberStatus(address, address, {}, str(problem))
+        return MemberStatus(address, address, None, str(problem))
 
 
 def ask_ensemble(members: Mapping[int, Member], client_port: int) -> list[MemberStatus]:
@@ -275,8 +277,8 @@ def probe_election_port(name: str, host: str, port: int) -> MemberStatus:
     try:
         socket.create_connection((host, port), timeouts.query_s()).close()
     except OSError as problem:
-        return MemberStatus(name, address, {}, f"{address}: {problem.strerror or problem}")
-    return MemberStatus(name, address, {"Mode": "running"})
+        return MemberStatus(name, address, None, f"{address}: {problem.strerror or problem}")
+    return MemberStatus(name, address, ServerStats(mode="running"))
 
 
 def check_members(statuses: Sequence[MemberStatus]) -> Iterator[Finding]:

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 from corral.client.security import read_security
 from corral.client.session.addresses import parse_hosts
-from corral.ops.processes.server_status import READ_ONLY, parse_srvr
 from corral.system import timeouts
 from corral.system.net.four_letter_words import send_word
+from corral.system.net.word_responses import parse_srvr
 
 if TYPE_CHECKING:
     from corral.kafka.server.config import BrokerConfig
@@ -36,6 +36,6 @@ async def _any_serves(config: BrokerConfig) -> bool:
             )
         except OSError:
             return False
-        return parse_srvr(response).get("Mode") not in (None, READ_ONLY)
+        return parse_srvr(response).serves
 
     return any(await asyncio.gather(*(serves(address) for address in addresses)))

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import json
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from corral.ops.processes.diagnosis import Diagnosis
 from corral.ops.processes.local_tls import local_context
 from corral.system import timeouts
 from corral.system.net.four_letter_words import send_word
+from corral.system.net.word_responses import READ_ONLY, parse_srvr
 from corral.system.quorum_view import QuorumView
 
 if TYPE_CHECKING:
@@ -17,10 +18,6 @@ if TYPE_CHECKING:
 
     from corral.system.net.address import Address
     from corral.system.tls.contexts import TlsSettings
-
-
-READ_ONLY: Final = "read-only"
-"""The mode of a member without a leader that serves clients that only read."""
 
 
 class ServerStatus(NamedTuple):
@@ -99,19 +96,16 @@ def ask_status(address: Address, timeout_s: float | None = None, tls: TlsSetting
         response = asyncio.run(send_word(address, "srvr", timeout_s, None if tls is None else local_context(tls)))
     except OSError:
         return ServerStatus(str(address))
-    fields = parse_srvr(response)
-    connections = fields.get("Connections", "")
-    clients = int(connections) - 1 if connections.isdecimal() else None
+    stats = parse_srvr(response)
     # Apache's servers log a word that they do not know. With leaderServes=no, only Corral's leader names its mode.
-    is_member = fields.get("Mode") in ("leader", "follower", "observer")
-    has_report = is_member and "corral" in fields.get("Zookeeper version", "corral")
+    has_report = stats.mode in ("leader", "follower", "observer") and "corral" in (stats.version or "corral")
     return ServerStatus(
         str(address),
         bool(response),
-        fields.get("Mode"),
-        fields.get("Zxid"),
-        clients,
-        waiting=fields.get("Election"),
+        stats.mode,
+        None if stats.zxid is None else hex(stats.zxid),
+        None if stats.connections is None else stats.connections - 1,
+        waiting=stats.election,
         quorum=_ask_quorum(address, timeout_s, tls) if has_report else None,
     )
 
@@ -122,8 +116,3 @@ def _ask_quorum(address: Address, timeout_s: float, tls: TlsSettings | None) -> 
         return QuorumView.from_json(json.loads(response)["quorum"])
     except (OSError, ValueError, KeyError, TypeError):
         return None
-
-
-def parse_srvr(response: str) -> dict[str, str]:
-    """The fields in a response to ``srvr``."""
-    return dict(line.split(": ", 1) for line in response.splitlines() if ": " in line)

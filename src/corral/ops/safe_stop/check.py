@@ -12,10 +12,10 @@ from corral.ops.processes.file_kinds import is_registry_file
 from corral.ops.processes.local_tls import local_context
 from corral.ops.processes.programs import broker_arguments
 from corral.ops.processes.server_arguments import local_address, read_configuration
-from corral.ops.processes.server_status import parse_srvr
 from corral.system import timeouts
 from corral.system.backoff import Backoff
 from corral.system.net.four_letter_words import send_word
+from corral.system.net.word_responses import parse_srvr
 from corral.system.safe_stop import STANDALONE, Cause, Obstacle
 from corral.system.settings.errors import ConfigError
 from corral.zookeeper.quorum.member_report import MemberReport, confirmed_obstacles
@@ -70,7 +70,7 @@ async def _server_obstacles(config: ServerConfig, *, is_quick: bool) -> list[Obs
             raise ConnectionError(f"{address} does not report its quorum")
         return report
 
-    mode = parse_srvr(await send_word(address, "srvr", _CHECK_S, tls)).get("Mode")
+    mode = parse_srvr(await send_word(address, "srvr", _CHECK_S, tls)).mode
     if mode == "standalone":
         return [STANDALONE]
     try:

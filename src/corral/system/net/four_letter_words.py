@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.system import timeouts
 from corral.system.net.dialing import dial
+from corral.system.net.word_responses import parse_srvr
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -21,17 +22,12 @@ _RESPONSE_BYTES_MAX: Final = 64 << 20
 NO_QUORUM: Final = "runs, but has no quorum"
 
 
-def lacks_quorum(response: str) -> bool:
-    """Whether a response to ``srvr`` is that of a member that waits for the others, Apache's included."""
-    is_unserved = response.startswith("This ZooKeeper instance is not currently serving") and "Mode: " not in response
-    return is_unserved or "\nMode: read-only" in response
-
-
 async def explain_missing_quorum(addresses: Sequence[Address], tls: Callable[[], SSLContext] | None) -> str:
     """Names the members that lack a quorum; empty if none does. They close a session's connection without a reason."""
     asked = (send_word(address, "srvr", timeouts.probe_s(), None if tls is None else tls()) for address in addresses)
     responses = zip(addresses, await asyncio.gather(*asked, return_exceptions=True), strict=True)
-    found = [f"{address} {NO_QUORUM}" for address, text in responses if isinstance(text, str) and lacks_quorum(text)]
+    waiting = [address for address, text in responses if isinstance(text, str) and parse_srvr(text).lacks_quorum]
+    found = [f"{address} {NO_QUORUM}" for address in waiting]
     return "; ".join([*found, "start a majority of the ensemble"]) if found else ""
 
 

@@ -7,7 +7,6 @@ default) is sent ``srvr``, which has fewer figures. Rates are computed from two 
 from __future__ import annotations
 
 import asyncio
-import re
 import sys
 import time
 from contextlib import aclosing, suppress
@@ -23,6 +22,7 @@ from corral.client import KeeperError
 from corral.client.session.addresses import parse_hosts
 from corral.system import timeouts
 from corral.system.net.four_letter_words import send_word
+from corral.system.net.word_responses import is_refused, parse_cons, parse_mntr, parse_srvr
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Sequence
@@ -37,20 +37,6 @@ if TYPE_CHECKING:
 _INTERVAL_S: Final = 2.0
 _CONNECTIONS: Final = 10
 """The number of connections that are shown."""
-
-_STATE_KEYS: Final = {
-    "Received": "packets_received",
-    "Sent": "packets_sent",
-    "Connections": "num_alive_connections",
-    "Outstanding": "outstanding_requests",
-    "Mode": "server_state",
-    "Node count": "znode_count",
-    "Zookeeper version": "version",
-    "Zxid": "zxid",
-}
-"""The names in ``srvr`` for the figures of ``mntr``."""
-_LATENCY: Final = re.compile(r"Latency min/avg/max: ([\d.]+)/([\d.]+)/([\d.]+)")
-_CONNECTION: Final = re.compile(r"\s*/(.+)\[\d+\]\((.*)\)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,43 +94,37 @@ async def take_sample(address: Address) -> Sample:
 
 def parse_figures(response: str) -> dict[str, str]:
     """The figures in a response to ``mntr`` or ``srvr``, by the names of ``mntr``. Empty if it is another text."""
-    found: dict[str, str] = {}
-    for line in response.splitlines():
-        key, tab, value = line.partition("\t")
-        if tab and key.startswith("zk_"):
-            found[key.removeprefix("zk_")] = value.strip()
-            continue
-        key, colon, value = line.partition(": ")
-        if colon and key in _STATE_KEYS:
-            found[_STATE_KEYS[key]] = value.strip()
-        elif (match := _LATENCY.fullmatch(line.strip())) is not None:
-            found["min_latency"], found["avg_latency"], found["max_latency"] = match.groups()
-    return found
+    stats = parse_srvr(response)
+    found = {
+        "version": stats.version,
+        **dict(zip(("min_latency", "avg_latency", "max_latency"), stats.latency or (), strict=False)),
+        "packets_received": stats.received,
+        "packets_sent": stats.sent,
+        "num_alive_connections": stats.connections,
+        "outstanding_requests": stats.outstanding,
+        "zxid": None if stats.zxid is None else hex(stats.zxid),
+        "server_state": stats.mode,
+        "znode_count": stats.znodes,
+    }
+    return parse_mntr(response) or {name: str(value) for name, value in found.items() if value is not None}
 
 
 def parse_connections(response: str) -> list[Connection] | None:
-    """The connections in a response to ``cons``; None if the server refuses it."""
-    if "is not executed because it is not in the whitelist" in response:
+    """The connections with a session in a response to ``cons``; None if the server refuses it."""
+    if is_refused(response):
         return None
-    found: list[Connection] = []
-    for line in response.splitlines():
-        match = _CONNECTION.fullmatch(line.rstrip())
-        if match is None:
-            continue
-        fields = dict(each.partition("=")[::2] for each in match[2].split(","))
-        # The connection of this request is in the list, too, without a session.
-        if "sid" in fields:
-            found.append(
-                Connection(
-                    match[1],
-                    fields["sid"],
-                    int(fields.get("recved", "0")),
-                    int(fields.get("sent", "0")),
-                    fields.get("lop", ""),
-                    float(fields["avglat"]) if "avglat" in fields else None,
-                )
-            )
-    return found
+    return [
+        Connection(
+            each.client,
+            hex(each.session_id),
+            each.received,
+            each.sent,
+            each.last_operation,
+            None if each.average_latency_ms is None else float(each.average_latency_ms),
+        )
+        for each in parse_cons(response)
+        if each.session_id is not None
+    ]
 
 
 def rate(earlier: float | None, later: float | None, seconds: float) -> float | None:

@@ -10,12 +10,14 @@ import socket
 import subprocess
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
 
 from corral.cli.main import corral
 from corral.kafka.admin.cluster import ClusterState, PartitionState, TopicState
+from corral.kafka.admin.health import PartitionHealth
 from corral.kafka.admin.quorum import QuorumDescription
 from corral.kafka.server.config import read
 from corral.ops.cluster import brokers as cluster_members
@@ -99,13 +101,20 @@ def state(*partitions: PartitionState, brokers: dict[int, str] = BROKERS, contro
     return ClusterState("id", controller, brokers, {}, {"all": TopicState("all", b"", False, list(partitions))})
 
 
+def report_of(
+    cluster: ClusterState, minimums: dict[str, int], failed: dict[int, list[str]] | None = None, **others: Any
+) -> ClusterReport:
+    partitions = [PartitionHealth.of(row, None, minimums.get(row.topic)) for row in cluster.partitions]
+    return ClusterReport(cluster, partitions, failed or {}, **others)
+
+
 def test_a_healthy_cluster_has_no_findings() -> None:
-    report = ClusterReport.of(state(PartitionState("t", 0, 1, (1, 2, 3), (3, 2, 1))), {})
+    report = report_of(state(PartitionState("t", 0, 1, (1, 2, 3), (3, 2, 1))), {})
     assert (report.condition, report.findings()) == (Condition.HEALTHY, [])
 
 
 def test_the_worst_comes_first_with_what_to_do() -> None:
-    report = ClusterReport.of(
+    report = report_of(
         state(
             PartitionState("fine", 0, 1, (1, 3), (1, 3)),
             PartitionState("late", 0, 1, (1, 3), (1,)),
@@ -141,14 +150,14 @@ def test_the_worst_comes_first_with_what_to_do() -> None:
 
 
 def test_failed_directories_are_named() -> None:
-    report = ClusterReport.of(state(PartitionState("t", 0, 1, (1, 3), (1,))), {"t": 1}, {3: ["/data2"]})
+    report = report_of(state(PartitionState("t", 0, 1, (1, 3), (1,))), {"t": 1}, {3: ["/data2"]})
     (finding,) = report.findings()
     assert finding.problem == "broker 3 runs, but 1 replica there is not in sync: it cannot use /data2"
     assert finding.remedy.startswith("make room there or replace the disk, and restart the broker")
 
 
 def test_many_partitions_are_counted() -> None:
-    report = ClusterReport.of(
+    report = report_of(
         state(*(PartitionState("t", number, None, (2,), (2,)) for number in range(9)), controller=None), {}
     )
     offline, slow_or_controller = report.findings()[0], report.findings()[-1]
@@ -163,7 +172,7 @@ def healthy(address: str, **changes: object) -> Health:
 
 def test_findings_name_the_cause_and_the_command(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """What the cluster misses is explained by what the machine of the broker shows."""
-    report = ClusterReport.of(
+    report = report_of(
         state(PartitionState("t", 0, 1, (1, 2, 3, 4), (1,)), brokers={1: "a:9092", 3: "c:9092"}), {"t": 1}
     )
     monkeypatch.setattr(cluster_members, "ask_cluster", lambda *_: report.to_json())
@@ -207,7 +216,7 @@ def test_findings_name_the_cause_and_the_command(monkeypatch: pytest.MonkeyPatch
 @pytest.mark.parametrize("votes", [False, True])
 def test_a_stopped_broker_without_replicas_can_be_removed(monkeypatch: pytest.MonkeyPatch, votes: bool) -> None:
     quorum = QuorumDescription(QuorumView.of(1, 1, 0, {1: 0, 2: 0} | ({4: None} if votes else {3: 0})))
-    report = ClusterReport(state(PartitionState("t", 0, 1, (1, 2), (1, 2))), quorum=quorum)
+    report = report_of(state(PartitionState("t", 0, 1, (1, 2), (1, 2))), {}, quorum=quorum)
     monkeypatch.setattr(cluster_members, "ask_cluster", lambda *_: report.to_json())
     stopped = healthy("d:9092", broker_id=4, is_running=False, mode=None)
     *_, found = cluster_members.describe_members([SimpleNamespace(name="broker 4")], [stopped], Path("k"))["findings"]

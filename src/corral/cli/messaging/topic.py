@@ -19,6 +19,7 @@ from corral.cli.options import dry_run_option, json_option, parse_settings
 from corral.cli.output import print_rows
 from corral.kafka.admin.cluster import describe_cluster, describe_topics
 from corral.kafka.admin.configs import ConfigResource, ConfigType, alter_configs, describe_topic_configs
+from corral.kafka.admin.health import partition_health
 from corral.kafka.admin.offsets import delete_records, offset_ranges
 from corral.kafka.admin.results import Results
 from corral.kafka.admin.topics import NewTopic, create_partitions, create_topics, delete_topics
@@ -125,9 +126,9 @@ PARTITION_COLUMNS = ("PARTITION", "LEADER", "REPLICAS", "IN SYNC", "MISSING", "F
 def print_under_replicated(cluster: Cluster, names: tuple[str, ...], *, as_json: bool) -> None:
     """Print the partitions that lack replicas, of some topics or of all."""
     rows = [
-        (each.topic, each.partition, each.leader, each.replicas, each.in_sync, each.missing)
-        for each in cluster.partition_states(names)
-        if each.missing
+        (each.topic, each.partition, each.leader, each.replicas, each.in_sync, missing)
+        for each, missing, _ in cluster.run(partition_health, cluster.partition_states(names))
+        if missing
     ]
     if rows or as_json:
         print_rows(("TOPIC", *PARTITION_COLUMNS[:5]), rows, as_json=as_json)
@@ -150,10 +151,10 @@ def partition_rows(cluster: Cluster, state: TopicState) -> list[tuple[object, ..
             row.leader,
             row.replicas,
             row.in_sync,
-            row.missing,
+            missing,
             *ranges.get(row.topic_partition, (None, None)),
         )
-        for row in state.partitions
+        for row, missing, _ in cluster.run(partition_health, state.partitions)
     ]
 
 

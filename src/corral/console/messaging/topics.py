@@ -7,32 +7,32 @@ from typing import TYPE_CHECKING, Any
 
 from corral.kafka.admin.cluster import describe_log_dirs, replica_sizes
 from corral.kafka.admin.configs import min_insync_replicas
-from corral.kafka.admin.replicas import list_reassignments
-from corral.kafka.client.errors import ClientError
+from corral.kafka.admin.health import PartitionHealth, known_reassignments, partition_health
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from corral.console.messaging.brokers import Brokers
-    from corral.kafka.admin.replicas import Reassignment
     from corral.kafka.protocol.partitions import TopicPartition
 
 
 async def list_topics(brokers: Brokers) -> dict[str, Any]:
     """All topics with what is wrong with them, as short rows, because there may be very many."""
     state = await brokers.state(is_new=True)
-    minimums = await _minimums(brokers, {partition.topic for partition in state.partitions if partition.missing})
+    by_topic: dict[str, list[PartitionHealth]] = {}
+    for health in await partition_health(brokers, state.partitions):
+        by_topic.setdefault(health.state.topic, []).append(health)
     rows = []
     for name, topic in state.topics.items():
         offline = below = missing = misled = 0
-        for partition in topic.partitions:
-            if partition.leader is None:
+        for health in by_topic.get(name, ()):
+            if health.is_offline:
                 offline += 1
-            elif partition.is_below_minimum(minimums.get(name, 1)):
+            elif health.is_below_minimum:
                 below += 1
-            elif partition.missing:
+            elif health.missing:
                 missing += 1
-            elif partition.leader != partition.replicas[0]:
+            elif health.state.leader != health.replicas[0]:
                 misled += 1
         shape = len(topic.partitions), topic.replication_factor, int(topic.is_internal)
         rows.append((name, *shape, offline, below, missing, misled))
@@ -74,13 +74,14 @@ async def describe_topic(brokers: Brokers, name: str) -> dict[str, Any]:
     sizes, ranges, moves, minimums = await asyncio.gather(
         _sizes(brokers, topic.topic_partitions),
         brokers.known_ranges(row.topic_partition for row in topic.partitions if row.leader is not None),
-        _reassignments(brokers),
+        known_reassignments(brokers),
         _minimums(brokers, [name]),
     )
     partitions = []
     for row in topic.partitions:
         first, end = ranges.get(row.topic_partition, (None, None))
         move = moves.get(row.topic_partition)
+        health = PartitionHealth.of(row, move, minimums.get(name))
         partitions.append(
             {
                 "partition": row.partition,
@@ -91,7 +92,8 @@ async def describe_topic(brokers: Brokers, name: str) -> dict[str, Any]:
                 "first": first,
                 "end": end,
                 "sizes": sizes.get(row.topic_partition, {}),
-                "is_below_minimum": row.is_below_minimum(minimums.get(name, 1)),
+                "missing": health.missing,
+                "is_below_minimum": health.is_below_minimum,
                 "move": move and {"adding": move.adding, "removing": move.removing},
             }
         )
@@ -106,11 +108,3 @@ async def describe_topic(brokers: Brokers, name: str) -> dict[str, Any]:
             {"id": number, "rack": state.racks[number], "place": str(at)} for number, at in state.brokers.items()
         ],
     }
-
-
-async def _reassignments(brokers: Brokers) -> dict[TopicPartition, Reassignment]:
-    try:
-        return await list_reassignments(brokers)
-    except ClientError:
-        # This needs a controller and an administrator's ACLs. Everything else can be shown without them.
-        return {}

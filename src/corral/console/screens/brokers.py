@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.console.api import Events, api, object_in
@@ -14,6 +15,7 @@ from corral.console.quorum import controller_quorum
 from corral.console.screens.metrics import history_of
 from corral.kafka.admin.cluster import LogDirectory, describe_log_dirs
 from corral.kafka.admin.configs import ConfigResource, ConfigType, describe_configs
+from corral.kafka.admin.health import partition_health
 from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.messages.cluster import ApiVersionsRequest, ApiVersionsResponse
 from corral.system.http.users import Role
@@ -39,6 +41,7 @@ async def _describe(call: Call) -> object:
     )
     directories, _ = log_dirs.split()
     partitions = state.partitions
+    late = Counter(broker for health in await partition_health(brokers, partitions) for broker in health.missing)
     rows = [
         {
             "id": number,
@@ -47,7 +50,7 @@ async def _describe(call: Call) -> object:
             "version": version,
             "leads": sum(partition.leader == number for partition in partitions),
             "replicas": sum(number in partition.replicas for partition in partitions),
-            "late": sum(number in partition.replicas and number not in partition.in_sync for partition in partitions),
+            "late": late[number],
             "disks": list(map(_show_disk, directories[number])) if number in directories else None,
         }
         for (number, address), version in zip(state.brokers.items(), versions, strict=True)

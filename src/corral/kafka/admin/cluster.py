@@ -39,15 +39,6 @@ class PartitionState(NamedTuple):
     def topic_partition(self) -> TopicPartition:
         return TopicPartition(self.topic, self.partition)
 
-    @property
-    def missing(self) -> tuple[int, ...]:
-        """The replicas that are not in sync."""
-        return tuple(replica for replica in self.replicas if replica not in self.in_sync)
-
-    def is_below_minimum(self, min_insync_replicas: int) -> bool:
-        """Whether the leader refuses writes with ``acks=all``."""
-        return self.leader is not None and len(self.in_sync) < min(min_insync_replicas, len(self.replicas))
-
 
 class TopicState(NamedTuple):
     """A topic with its partitions, in order."""

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.admin.cluster import describe_cluster, describe_log_dirs, hidden_topics
 from corral.kafka.admin.configs import min_insync_replicas
+from corral.kafka.admin.health import PartitionHealth
 from corral.kafka.admin.replicas import list_reassignments
 from corral.kafka.client.errors import ClientError
 from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataResponse
@@ -99,8 +100,6 @@ async def broker_obstacles(client: KafkaClient, broker_id: int, probe_s: float) 
     moves = await list_reassignments(client) if state.controller in responding else {}
     check = StopCheck(broker_id, responding, state.controller)
     for row in own:
-        move = moves.get(row.topic_partition)
-        factor = len(row.replicas if move is None else move.original)
-        minimum = min(minimums.get(row.topic, factor), factor)
-        check.add(f"{row.topic}-{row.partition}", row.replicas, row.in_sync, minimum)
+        health = PartitionHealth.of(row, moves.get(row.topic_partition), minimums.get(row.topic, len(row.replicas)))
+        check.add(str(row.topic_partition), row.replicas, row.in_sync, health.min_isr or 1)
     return check.obstacles()

@@ -13,7 +13,8 @@ from corral.ops.reporter import counted
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from corral.kafka.admin.cluster import ClusterState, PartitionState
+    from corral.kafka.admin.cluster import ClusterState
+    from corral.kafka.admin.health import PartitionHealth
     from corral.system.quorum_view import QuorumView
 
 IF_LOST: Final = "if its machine is lost, a new one with the same broker.id copies everything"
@@ -63,35 +64,32 @@ class ClusterReport:
     """The state of a cluster, and what is wrong with it."""
 
     state: ClusterState
-    below_minimum: list[PartitionState] = field(default_factory=list)
+    partitions: Sequence[PartitionHealth]
     failed_directories: Mapping[int, Sequence[str]] = field(default_factory=dict)
+    """The log directories that brokers have given up."""
     quorum: QuorumDescription = field(default_factory=QuorumDescription)
     silent: Sequence[int] = ()
     """Registered brokers that do not respond."""
 
-    @classmethod
-    def of(
-        cls,
-        state: ClusterState,
-        minimums: dict[str, int],
-        failed_directories: Mapping[int, Sequence[str]] | None = None,
-    ) -> ClusterReport:
-        """``minimums`` has min.insync.replicas of each topic that lacks replicas.
-
-        ``failed_directories`` are those that brokers have given up.
-        """
-        below = [row for row in state.partitions if row.is_below_minimum(minimums.get(row.topic, 1))]
-        return cls(state, below, failed_directories or {})
-
     @property
-    def offline(self) -> list[PartitionState]:
+    def offline(self) -> list[PartitionHealth]:
         """Partitions without a leader."""
-        return [each for each in self.state.partitions if each.leader is None]
+        return [each for each in self.partitions if each.is_offline]
 
     @property
-    def under_replicated(self) -> list[PartitionState]:
+    def below_minimum(self) -> list[PartitionHealth]:
+        """Partitions that refuse writes with ``acks=all``."""
+        return [each for each in self.partitions if each.is_below_minimum]
+
+    @property
+    def under_replicated(self) -> list[PartitionHealth]:
         """Partitions with replicas that are not in sync."""
-        return [each for each in self.state.partitions if each.missing]
+        return [each for each in self.partitions if each.missing]
+
+    @property
+    def missing_brokers(self) -> list[int]:
+        """The brokers that have replicas, but do not run."""
+        return sorted({broker for each in self.partitions for broker in each.replicas} - self.state.brokers.keys())
 
     @property
     def condition(self) -> Condition:
@@ -101,7 +99,7 @@ class ClusterReport:
     def findings(self) -> list[Finding]:
         """What is wrong, the worst first."""
         found = []
-        missing = self.state.missing_brokers
+        missing = self.missing_brokers
         if self.offline:
             found.append(
                 Finding(
@@ -132,7 +130,7 @@ class ClusterReport:
             remedy = "restart it if it has ended or hangs; else check the network and advertised.listeners"
             found.append(Finding(Condition.DEGRADED, problem, remedy, broker))
         for broker in missing:
-            copies = sum(broker in each.replicas for each in self.state.partitions)
+            copies = sum(broker in each.replicas for each in self.partitions)
             found.append(
                 Finding(
                     Condition.DEGRADED,
@@ -167,8 +165,8 @@ class ClusterReport:
         """What gives the offline partitions a leader. After an unclean stop, the controller compares all replicas."""
         running = self.state.brokers.keys()
         absent = {broker for each in self.offline for broker in each.replicas} - running
-        failed = {broker for each in self.offline for broker in each.offline} & running
-        in_sync = absent.intersection(broker for each in self.offline for broker in each.in_sync)
+        failed = {broker for each in self.offline for broker in each.state.offline} & running
+        in_sync = absent.intersection(broker for each in self.offline for broker in each.state.in_sync)
         steps = []
         if in_sync:
             has = "has" if len(in_sync) == 1 else "have"
@@ -181,17 +179,17 @@ class ClusterReport:
 
     def broker_rows(self) -> list[tuple[object, ...]]:
         """One row for each broker, as in :data:`BROKER_COLUMNS`."""
-        partitions = self.state.partitions
+        partitions = self.partitions
         return [
             (
                 broker,
                 str(self.state.brokers[broker]) if broker in self.state.brokers else None,
-                sum(each.leader == broker for each in partitions),
+                sum(each.state.leader == broker for each in partitions),
                 sum(broker in each.replicas for each in partitions),
                 sum(broker in each.missing for each in partitions),
                 self._role(broker),
             )
-            for broker in sorted({*self.state.brokers, *self.state.missing_brokers})
+            for broker in sorted({*self.state.brokers, *self.missing_brokers})
         ]
 
     def _role(self, broker: int) -> str:
@@ -212,7 +210,7 @@ class ClusterReport:
             ],
             "quorum": self.quorum.view and self.quorum.view.to_json(),
             "quorum_denied": self.quorum.is_denied,
-            "missing_brokers": self.state.missing_brokers,
+            "missing_brokers": self.missing_brokers,
             "topics": len({each.topic for each in self.state.partitions}),
             "partitions": len(self.state.partitions),
             "offline": [_as_json(each) for each in self.offline],
@@ -234,22 +232,23 @@ NO_BROKER_RESPONDS: Final[dict[str, Any]] = {
 BROKER_COLUMNS: Final = ("BROKER", "ADDRESS", "LEADS", "REPLICAS", "NOT IN SYNC", "ROLE")
 
 
-def _as_json(state: PartitionState) -> dict[str, Any]:
+def _as_json(health: PartitionHealth) -> dict[str, Any]:
+    state = health.state
     return {
         "topic": state.topic,
         "partition": state.partition,
         "leader": state.leader,
-        "replicas": list(state.replicas),
+        "replicas": list(health.replicas),
         "in_sync": list(state.in_sync),
     }
 
 
-def _names(states: Sequence[PartitionState]) -> str:
-    shown = ", ".join(f"{each.topic}-{each.partition}" for each in states[:_NAMES_SHOWN])
+def _names(states: Sequence[PartitionHealth]) -> str:
+    shown = ", ".join(str(each.state.topic_partition) for each in states[:_NAMES_SHOWN])
     return shown if len(states) <= _NAMES_SHOWN else f"{shown} and {len(states) - _NAMES_SHOWN} more"
 
 
-def _count(states: Sequence[PartitionState]) -> str:
+def _count(states: Sequence[PartitionHealth]) -> str:
     return f"{counted(len(states), 'partition')} {'is' if len(states) == 1 else 'are'}"
 
 

@@ -49,7 +49,7 @@ function replicas(partition) {
         ? ["leads", "leads"]
         : adding.includes(broker)
           ? ["new", "is copying"]
-          : !partition.in_sync.includes(broker)
+          : partition.missing.includes(broker)
             ? ["late", "does not have all records"]
             : ["", removing.includes(broker) ? "will be removed" : "in sync"];
     return h(`span.broker${kind && `.${kind}`}`, { title: `Broker ${broker} ${meaning}` }, broker);
@@ -58,14 +58,14 @@ function replicas(partition) {
 
 function state(partition) {
   if (partition.leader === null) return h("span.bad", "▲ offline");
+  if (partition.is_below_minimum) return h("span.bad", { title: "Writes with acks=all fail" }, "▲ below min ISR");
   if (partition.move) {
     const whole = partition.sizes[partition.leader] || 1;
     const copied = partition.move.adding.map((broker) => (partition.sizes[broker] || 0) / whole);
     const part = copied.length ? Math.min(...copied, 1) : 1;
     return h("span.warning", "moving ", bar(part, "filling"), ` ${Math.floor(part * 100)} %`);
   }
-  if (partition.is_below_minimum) return h("span.bad", { title: "Writes with acks=all fail" }, "▲ below min ISR");
-  if (partition.in_sync.length < partition.replicas.length) return h("span.warning", "▲ under-replicated");
+  if (partition.missing.length) return h("span.warning", "▲ under-replicated");
   if (partition.leader !== partition.replicas[0]) return h("span.warning", `led by ${partition.leader}, not ${partition.replicas[0]}`);
   return h("span.good", "● in sync");
 }

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 DOCS = REPOSITORY / "docs" / "zookeeper"
 PATIENCE_S = 30.0
 
-CONTINUED_BY = {"client.md": ["sessions.md", "subtrees.md"]}
+CONTINUED_BY = {"client.md": ["subtrees.md"]}
 PRINTED = {
     "client.md": [
         "b'' 0",
@@ -31,11 +31,6 @@ PRINTED = {
     ],
     "blocking.md": ["b'hello'", "EventKind.CREATED /notes/new", "EventKind.DELETED None", "done"],
     "clickhouse.md": ["b'queued'", "['/jobs/new']"],
-    "recipes/barriers.md": [
-        "removed: True",
-        "1 computes, and so do the others",
-        "3 knows that all have done their part",
-    ],
     "recipes/configuration.md": [
         "burst=1.5) 0",
         "PUBLISHED",
@@ -43,31 +38,39 @@ PRINTED = {
         "must be positive",
         "ada sale",
     ],
-    "recipes/counters.md": ["0 1 1", "\n0\n", "True"],
-    "recipes/dispatch.md": [
-        "worker-7 Progress(",
-        "AnswerState.DONE b'42 rows'",
-        'FAILED b"ValueError',
-        "worker-8 AnswerState.AB",
-    ],
-    "recipes/election.md": ["leading, with the fencing number", "mine for"],
     "recipes/membership.md": [
         "web-1 b'10.0.0.5:8080'",
         "MemberEventKind.UPDATED b'10.0.0.5:8081'",
         "web-1 2 0",
     ],
-    "recipes/messages.md": ["0 b'4711 19.90'", "b'templates' 0"],
     "recipes/naming.md": [
         "b'db7.example:5432'",
         "['billing'] ['billing/db', 'billing/web'] ['billing/db', 'billing/web/1']",
         "type2-job-0000000000",
+        "0 1 1\n0\nTrue",
     ],
     "recipes/ownership.md": [
         "mine, with the fencing number",
         "others may read again",
+        "leading, with the fencing number",
+        "mine for",
     ],
-    "recipes/queues.md": ["b'to anna' [b'to bert', b'to cleo'] None", "processing b'resize 17.png'"],
+    "recipes/queues.md": [
+        "b'to anna' [b'to bert', b'to cleo'] None",
+        "processing b'resize 17.png'",
+        "0 b'4711 19.90'",
+        "b'templates' 0",
+    ],
     "recipes/standby.md": [],
+    "recipes/workers.md": [
+        "worker-7 Progress(",
+        "AnswerState.DONE b'42 rows'",
+        'FAILED b"ValueError',
+        "worker-8 AnswerState.AB",
+        "removed: True",
+        "1 computes, and so do the others",
+        "3 knows that all have done their part",
+    ],
 }
 
 

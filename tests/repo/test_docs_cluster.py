@@ -53,7 +53,7 @@ def test_the_commands_of_the_page(tmp_path: Path) -> None:
         )
 
     try:
-        for command, expected in steps("cluster", "balancing", "scaling"):
+        for command, expected in steps("cluster", "scaling"):
             # The page uses Kafka's usual port, which may be taken here.
             command = command.replace(" --base-port 9092", "")
             fixed = [line for line in expected if "127.0.0.1:" not in line]
@@ -92,7 +92,7 @@ def test_the_commands_of_the_page_on_topics(servers, tmp_path: Path) -> None:
         "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
         "CORRAL_BOOTSTRAP": broker.address,
     }
-    for command, expected in steps("topics", "records", "schemas", "dynamic-configs", "quotas", "retention"):
+    for command, expected in steps("topics", "records", "configuration", "limits", "retention"):
         done = subprocess.run(
             ["bash", "-c", command.replace("http://localhost:8081", registry)],
             cwd=tmp_path,

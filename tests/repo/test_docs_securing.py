@@ -25,10 +25,7 @@ from tests.support.zookeeper import stranger
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 DOCS: Final = REPOSITORY / "docs" / "operations"
-PAGE: Final = "".join(
-    (DOCS / name).read_text(encoding="utf-8")
-    for name in ("securing.md", "securing-kafka.md", "securing-admin-ports.md")
-)
+PAGE: Final = (DOCS / "securing.md").read_text(encoding="utf-8")
 PATIENCE_S: Final = 90.0
 PORTS: Final = ("2181", "2281", "9092", "9093", "9094", "8080", "8081", "8090")
 SERVICES: Final = {"zoo.cfg": "server", "server.properties": "broker"}

@@ -136,8 +136,9 @@ def zoo_cfg() -> Iterator[str]:
 def server_properties() -> Iterator[str]:
     yield "# server.properties"
     yield paragraph(
-        """Every key of the broker. See also [what happens to wrong keys](../kafka/configuration-problems.md), and
-        [which can change while the broker runs](../kafka/dynamic-configs.md).
+        """Every key of the broker. See also
+        [what happens to wrong keys](../kafka/configuration.md#errors-and-warnings), and
+        [which can change while the broker runs](../kafka/configuration.md#changes-without-a-restart).
         A file of Kafka 4 has [some other defaults](../kafka/kraft.md)."""
     )
     declared = {

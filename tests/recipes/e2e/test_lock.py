@@ -588,8 +588,7 @@ async def test_kazoo_565_the_documentation_shows_how_to_react_to_state_changes(
     zookeeper_server: Any, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Nobody could show how to use a lock together with the changes of the connection's state: here it runs."""
-    recipes = REPOSITORY / "docs" / "zookeeper" / "recipes"
-    page = "".join((recipes / name).read_text(encoding="utf-8") for name in ("ownership.md", "election.md"))
+    page = (REPOSITORY / "docs" / "zookeeper" / "recipes" / "ownership.md").read_text(encoding="utf-8")
     examples = re.findall(r"^```python\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
     source = "async def main(zk, do_the_work, steps):\n" + textwrap.indent("\n".join(examples), "    ")
     names: dict[str, Any] = {}

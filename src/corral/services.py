@@ -202,7 +202,7 @@ class Services:
             self.broker = self.make_broker(zookeeper)
             await self.broker.start()
         self._watches = [asyncio.create_task(self._end_with_either())]
-        if self.broker.authorizer is not None and self.config.node is None:
+        if self.broker.identity.authorizer is not None and self.config.node is None:
             is_private = self.config.zookeeper_client.is_private
             self._watches.append(asyncio.create_task(warn_while_exposed(zookeeper, is_private=is_private)))
 
@@ -238,7 +238,7 @@ class Services:
     def connections(self) -> list[Connection | ClientConnection]:
         """The connections of clients to both services."""
         found: list[Connection | ClientConnection] = []
-        if self.broker is not None:
+        if self.broker is not None and self.broker.is_built:
             found += self.broker.connections
         if self.coordination is not None:
             found += self.coordination.connections

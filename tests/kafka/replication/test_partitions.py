@@ -56,7 +56,7 @@ def logs(tmp_path: Path) -> Logs:
 
 @pytest.fixture
 def replicas(logs: Logs) -> Replicas:
-    return Replicas(ME, logs, Clock())
+    return Replicas(ME, logs, Clock(), repair_log=lambda *_: None, report_logs=lambda _: [])
 
 
 def lead(

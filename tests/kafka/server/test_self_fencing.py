@@ -43,7 +43,7 @@ class Broker:
         self.checks: list[Callable[[], None]] = []
         self.asked_ms: dict[int, int] = {}
         self.metadata = MetadataCache()
-        self.replicas = Replicas(ME, self, self.clock)
+        self.replicas = Replicas(ME, self, self.clock, repair_log=lambda *_: None, report_logs=lambda _: [])
         self.self_fencing = SelfFencing(self.replicas, self.metadata, self.asked_ms, 500, self.clock, self.call_later)
         self.roles: list[tuple[int, bool]] = []
         self.replicas.on_leadership.append(lambda partition: self.roles.append((partition.index, partition.is_leader)))

@@ -159,14 +159,14 @@ async def test_nodes(tmp_path: Path) -> None:
 
         # A replica that a reassignment adds, and that does not get into the ISR.
         first = nodes.running[1].broker
-        first.replicas.on_leadership.remove(first.fetchers.leadership_changed)
+        first.replicas.on_leadership.remove(first.serving.replication.fetchers.leadership_changed)
         await alter_reassignments(client, {TopicPartition("single", 0): [1]})
         await until(lambda: first.metadata.partition("single", 0).replicas != [2] and first.replicas.find("single", 0))
         await asyncio.sleep(1)
         assert list(first.metadata.partition("single", 0).isr) == [2]
         assert Readiness().problems(first) == []
         assert await verdict(nodes.path(1), 24001) == ""
-        first.replicas.on_leadership.append(first.fetchers.leadership_changed)
+        first.replicas.on_leadership.append(first.serving.replication.fetchers.leadership_changed)
 
         # Only the controller of node 3 is gone.
         await nodes.running[3].member.stop()

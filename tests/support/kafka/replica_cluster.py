@@ -126,8 +126,14 @@ class Broker:
         self.fetch_sessions = FetchSessions(1000, self.clock, Random(broker_id))
         self.isr_requests = SimpleNamespace(submit=partial(cluster.ask_for_isr, broker_id))
         self.log_config = cluster.log_config
-        self.replicas = Replicas(broker_id, self, self.clock)
-        self.replicas.tells_followers = settings.replica_selector_class == RACK_AWARE
+        self.replicas = Replicas(
+            broker_id,
+            self,
+            self.clock,
+            repair_log=lambda *_: None,
+            report_logs=lambda _: [],
+            tells_followers=settings.replica_selector_class == RACK_AWARE,
+        )
         self.traffic = Traffic(self.replicas)
         self.request_times = RequestMetrics()
         self.replicas.set_live_brokers(cluster.metadata.brokers.keys())

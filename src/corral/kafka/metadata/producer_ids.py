@@ -71,6 +71,11 @@ class ProducerIds:
         if self._reading is None and sum(map(len, self._free)) < _REMAINING_MIN:
             self._reading = asyncio.get_running_loop().create_task(self._read())
 
+    def close(self) -> None:
+        """Stop taking a block."""
+        if self._reading is not None:
+            self._reading.cancel()
+
     def _serve(self) -> None:
         while self._free and self._waiting:
             ids = self._free[0]

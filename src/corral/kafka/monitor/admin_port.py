@@ -45,7 +45,7 @@ class AdminPort:
         self._broker = broker
         self._others = others
         self._server = HttpServer(self.respond, policy=HostPolicy(settings.admin_server_hosts, "admin.server.hosts"))
-        self._loop_watch = LoopWatch(lambda: running.threads.counts().waited_ns / 1e9 if (running := broker()) else 0)
+        self._loop_watch = LoopWatch(self._waited_s)
         self._readiness = Readiness()
         self._has_warned = False
         self.problems: Callable[[], Awaitable[list[str]]] = self.broker_problems
@@ -54,6 +54,13 @@ class AdminPort:
         """Why ``/safe-to-stop`` fails. A node replaces it."""
         self.quorum: Callable[[], Awaitable[QuorumHealth]] | None = None
         """Set by a node."""
+
+    def _waited_s(self) -> float:
+        """How long the event loop has waited for the broker's threads."""
+        broker = self._broker()
+        if broker is None or not broker.is_built:
+            return 0
+        return broker.identity.socket_server.threads.counts().waited_ns / 1e9
 
     async def broker_problems(self) -> list[str]:
         """What keeps the broker from serving clients."""

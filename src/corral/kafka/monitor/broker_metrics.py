@@ -93,15 +93,15 @@ def broker_metrics(broker: Broker, idle_share: float) -> Iterator[Metric]:
     yield from _traffic(broker)
     yield from _partitions(broker)
     yield from _logs(broker)
-    if broker.tiers is not None:
-        yield from _tiers(broker.tiers)
+    if broker.storage.tiers is not None:
+        yield from _tiers(broker.storage.tiers)
     yield from _requests(broker)
     yield from _controller(broker)
     yield from _disk()
     yield from _threads(broker)
     for name, value in {
-        "kafka_server_replicafetchermanager_maxlag": broker.fetchers.max_lag,
-        "kafka_server_fetchsessioncache_numincrementalfetchsessions": len(broker.fetch_sessions),
+        "kafka_server_replicafetchermanager_maxlag": broker.serving.replication.fetchers.max_lag,
+        "kafka_server_fetchsessioncache_numincrementalfetchsessions": len(broker.serving.replication.fetch_sessions),
         "kafka_server_socket_server_metrics_connection_count": len(broker.connections),
         "corral_coordination_connected": broker.zookeeper.state is State.CONNECTED,
         # Each request passes the event loop, so it stands for both of Kafka's pools.
@@ -119,7 +119,7 @@ def _gauge(name: str, value: float) -> Metric:
 
 
 def _threads(broker: Broker) -> Iterator[Metric]:
-    counts = broker.threads.counts()
+    counts = broker.identity.socket_server.threads.counts()
     network, io = {"pool": "network"}, {"pool": "io"}
     started = [Sample(counts.network_threads, network), Sample(counts.io_threads, io)]
     yield Metric("corral_threads_started", GAUGE, started, "Threads that the broker has needed so far.")
@@ -140,7 +140,7 @@ def _threads(broker: Broker) -> Iterator[Metric]:
 
 
 def _traffic(broker: Broker) -> Iterator[Metric]:
-    total, topics = broker.traffic.by_topic()
+    total, topics = broker.serving.traffic.by_topic()
     for name, value_of in _TRAFFIC.items():
         samples = LazySamples(_of_topics, total, topics, value_of)
         yield Metric(f"kafka_server_brokertopicmetrics_{name}_total", COUNTER, samples)
@@ -182,21 +182,21 @@ def _partitions(broker: Broker) -> Iterator[Metric]:
     }.items():
         yield _gauge(f"kafka_server_replicamanager_{name}", sum(map(_OF_PARTITIONS[of_partition], led)))
     for name, count in {
-        "isrexpands": broker.isr_requests.expansions,
-        "isrshrinks": broker.isr_requests.reductions,
-        "failedisrupdates": broker.isr_requests.failures,
+        "isrexpands": broker.serving.replication.isr_requests.expansions,
+        "isrshrinks": broker.serving.replication.isr_requests.reductions,
+        "failedisrupdates": broker.serving.replication.isr_requests.failures,
     }.items():
         yield Metric(f"kafka_server_replicamanager_{name}_total", COUNTER, [Sample(count)])
     yield Metric(
         "corral_log_damaged_segments",
         GAUGE,
-        [Sample(len(broker.scrubber.damaged))],
+        [Sample(len(broker.serving.replication.scrubber.damaged))],
         "Segments with damaged batches that no other replica could replace yet.",
     )
     yield Metric(
         "corral_log_repairs_total",
         COUNTER,
-        [Sample(broker.scrubber.repairs)],
+        [Sample(broker.serving.replication.scrubber.repairs)],
         "Runs of damaged batches that were copied again from another replica.",
     )
     yield _gauge("kafka_log_logmanager_offlinelogdirectorycount", len(offline))
@@ -251,7 +251,7 @@ _OF_TIERS: Final[dict[str, Callable[[Tier], float]]] = {
 
 
 def _requests(broker: Broker) -> Iterator[Metric]:
-    kinds = broker.request_times.by_name()
+    kinds = broker.serving.request_times.by_name()
     versions = [
         Sample(count, {"request": name, "version": str(version)})
         for name, times in kinds.items()

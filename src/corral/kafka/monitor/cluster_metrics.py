@@ -144,7 +144,7 @@ async def _find_ends(broker: Broker, wanted: Iterable[PartitionKey]) -> _Ends:
             elsewhere.setdefault(leader, {}).setdefault(topic, []).append(index)
     requests = [
         # Prometheus waits 10 seconds by default.
-        ask_for_ends(partial(broker.links.ask, leader), _CONSUMER, topics, timeouts.probe_s())
+        ask_for_ends(partial(broker.storage.links.ask, leader), _CONSUMER, topics, timeouts.probe_s())
         for leader, topics in elsewhere.items()
         if leader != broker.node_id
     ]

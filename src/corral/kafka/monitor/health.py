@@ -49,7 +49,7 @@ def _problems(broker: Broker) -> Iterator[str]:
         yield f"the connection to the coordination service is {state.value}"
     if not broker.metadata.is_alive(broker.node_id):
         yield "the broker is not registered in its cluster"
-    if broker.self_fencing.is_fenced:
+    if broker.serving.replication.self_fencing.is_fenced:
         yield "the broker is cut off from the others and has stopped leading partitions"
 
 
@@ -77,7 +77,7 @@ async def stop_obstacles(broker: Broker | None, *, shows_names: bool) -> list[Ob
     if broker is None or not broker.is_started:
         return [Obstacle(Cause.UNKNOWN, "the broker is starting or stopping")]
     metadata, node_id = broker.metadata, broker.node_id
-    others = await responding_brokers(metadata.brokers.keys() - {node_id}, broker.links.ask, timeouts.query_s())
+    others = await responding_brokers(metadata.brokers.keys() - {node_id}, broker.storage.links.ask, timeouts.query_s())
     # The metadata of a broker that is cut off may be old.
     if problems := list(_problems(broker)):
         return [Obstacle(Cause.UNKNOWN, problem) for problem in problems]

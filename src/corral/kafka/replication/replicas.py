@@ -53,11 +53,25 @@ class Logs(Protocol):
 class Replicas:
     """See the module."""
 
-    def __init__(self, broker_id: int, logs: Logs, clock: Clock) -> None:
+    def __init__(
+        self,
+        broker_id: int,
+        logs: Logs,
+        clock: Clock,
+        *,
+        repair_log: Callable[[str, PartitionLog, LeaderAndIsrPartitionState], None],
+        report_logs: Callable[[list[Partition]], list[LogReport]],
+        tells_followers: bool = False,
+    ) -> None:
+        """``repair_log`` is called with the topic, before a log gets its first role, and may raise StorageError.
+
+        ``report_logs`` describes the logs of partitions without a leader to the controller.
+        """
         self.broker_id = broker_id
-        """The id of this broker; set before the controller speaks to it."""
-        self.tells_followers = False
+        self.tells_followers = tells_followers
         """See :class:`~corral.kafka.replication.partition.Partition`."""
+        self._repair_log = repair_log
+        self._report_logs = report_logs
         self._logs = logs
         self._clock = clock
         self._limited_log = RateLimitedLog(clock, log)
@@ -71,12 +85,8 @@ class Replicas:
         self._live_brokers: frozenset[int] = frozenset()
         self.on_leadership: list[Callable[[Partition], None]] = []
         """Called when this broker has begun or ended to lead a partition, and when the leader epoch has changed."""
-        self.on_states: Callable[[list[Partition]], None] = lambda _: None
+        self.on_states: list[Callable[[list[Partition]], None]] = []
         """Called with the replicas whose state a message of the controller has named."""
-        self.repair_log: Callable[[str, PartitionLog, LeaderAndIsrPartitionState], None] = lambda *_: None
-        """Called with the topic, before a log gets its first role. Raises StorageError."""
-        self.report_logs: Callable[[list[Partition]], list[LogReport]] = lambda _: []
-        """Describes the logs of partitions without a leader to the controller."""
         self.on_deleted: list[Callable[[str], None]] = []
         """Called with the topic when the controller has ordered this broker to delete a replica."""
 
@@ -118,8 +128,9 @@ class Replicas:
                     )
                 )
             topics.append(LeaderAndIsrTopicError(topic_id=topic.topic_id, partition_errors=results))
-        self.on_states(applied)
-        reports = self.report_logs([partition for partition in applied if partition.leader < 0])
+        for listener in self.on_states:
+            listener(applied)
+        reports = self._report_logs([partition for partition in applied if partition.leader < 0])
         return LeaderAndIsrResponse(topics=topics, partition_errors=errors, log_reports=reports)
 
     def _apply(self, topic: str, topic_id: bytes, state: LeaderAndIsrPartitionState) -> ErrorCode:
@@ -140,7 +151,7 @@ class Replicas:
                 partition_log = self._logs.get_or_create(
                     topic, state.partition_index, topic_id, is_new=is_new, is_in_sync=is_in_sync
                 )
-                self.repair_log(topic, partition_log, state)
+                self._repair_log(topic, partition_log, state)
                 check_leader_epoch(partition_log, state.leader_epoch, is_replicated=len(state.replicas) > 1)
             except StorageError as error:
                 return self._refuse("open", topic, state.partition_index, error)

@@ -95,32 +95,33 @@ class DynamicConfigs:
     """Checks changes, and gives the stored settings to the broker."""
 
     def __init__(
-        self,
-        config: BrokerConfig,
-        entities: EntityConfigs,
-        security: ListenerSecurity,
-        apply: Callable[[Reconfiguration], None],
+        self, config: BrokerConfig, broker_id: int, entities: EntityConfigs, security: ListenerSecurity
     ) -> None:
-        """``apply`` gets the settings in force: at the start, and after each change."""
         self._config = config
         self._entities = entities
         self._security = security
-        self._apply = apply
-        self._own = ""
-        """The entity of this broker, from the start on."""
+        self._listeners: list[Callable[[Reconfiguration], None]] = []
+        self._own = f"brokers/{broker_id}"
+        """The entity of this broker."""
         self._is_started = False
         self._reported: set[tuple[str, str]] = set()
         """The entities and keys without an effect that the log has named."""
         self._topic_defaults: dict[str, dict[str, str]] = {}
         """By entity, the last values that could be resolved."""
         entities.resolve = self._resolve_topic_defaults
+        self.current = self._with({})
+        """The settings in force."""
 
-    async def start(self, broker_id: int) -> None:
+    def on_change(self, listener: Callable[[Reconfiguration], None]) -> None:
+        """Call ``listener`` with the settings in force: now, and after each change."""
+        self._listeners.append(listener)
+        listener(self.current)
+
+    async def start(self) -> None:
         """Apply what is stored, and follow changes.
 
         Raises ConfigError if a stored setting about security or data cannot be followed; ConnectionLoss.
         """
-        self._own = f"brokers/{broker_id}"
         for entity in (_DEFAULTS, self._own):
             self._check_stored(entity)
         try:
@@ -160,7 +161,9 @@ class DynamicConfigs:
                     raise
                 log.warning("the dynamic setting %s has a wrong value, and is ignored", wrong[0])
                 del dynamic[wrong[0]]
-        self._apply(config)
+        self.current = config
+        for listener in self._listeners:
+            listener(config)
         self._security.configure(dynamic)
         return config
 

@@ -2,25 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING
 
-from corral.client import Client
-from corral.kafka.client.links import Links
 from corral.kafka.controller.member import ClusterMember
 from corral.kafka.groups.coordinator import GroupCoordinator
-from corral.kafka.log.dirs.manager import LogManager
 from corral.kafka.quotas.throttling import Throttling
-from corral.kafka.replication.replicas import Replicas
-from corral.kafka.security.acl_store import AclStore
-from corral.kafka.security.authorizer import Authorizer
-from corral.kafka.security.delegation_tokens import DelegationTokens
-from corral.kafka.server.config.model import BrokerConfig
 from corral.kafka.server.controller_messages import ControllerMessages
 from corral.kafka.server.coordinators.share_groups import ShareGroups
 from corral.kafka.server.coordinators.topics import CoordinatorTopics
 from corral.kafka.server.coordinators.transactions import Transactions
-from corral.kafka.server.dynamic_configs import DynamicConfigs
 from corral.kafka.server.group_configs import GroupConfigs
 from corral.kafka.server.handlers.acls import AclHandlers
 from corral.kafka.server.handlers.alter_configs import AlterConfigsHandlers
@@ -50,60 +40,50 @@ from corral.kafka.server.handlers.topics import TopicHandlers
 from corral.kafka.server.handlers.transactions import TransactionHandlers
 from corral.kafka.server.offset_search import OffsetSearch
 from corral.kafka.server.requests.request import Handler
-from corral.system.host import Machine
-from corral.system.repeated_warnings import RateLimitedLog
 
 if TYPE_CHECKING:
-    from corral.kafka.server.quorum import Quorum
-    from corral.kafka.tiers.tiers import Tiers
+    from corral.kafka.server.phases.context import StartContext
+    from corral.kafka.server.phases.identity import Identity
+    from corral.kafka.server.phases.storage import Storage
 
 
 def build_handlers(
+    context: StartContext,
+    identity: Identity,
+    storage: Storage,
     *,
-    config: BrokerConfig,
-    machine: Machine,
-    loop: asyncio.AbstractEventLoop,
-    zookeeper: Client,
-    quorum: Quorum | None,
     member: ClusterMember,
-    links: Links,
-    logs: LogManager,
-    replicas: Replicas,
-    tiers: Tiers | None,
     groups: GroupCoordinator,
     share: ShareGroups,
     transactions: Transactions,
     coordinator_topics: CoordinatorTopics,
     controller_messages: ControllerMessages,
-    dynamic_configs: DynamicConfigs,
     log_offsets: LogOffsetHandlers,
     offset_search: OffsetSearch,
-    authorizer: Authorizer | None,
-    acls: AclStore | None,
-    tokens: DelegationTokens | None,
     throttling: Throttling,
-    limited_log: RateLimitedLog,
 ) -> dict[int, Handler]:
     """The handler of each API key."""
-    clock, metadata, node_id = machine.clock, member.metadata, member.broker_id
-    entity_configs, topic_configs, topics = member.entity_configs, member.topic_configs, member.topics
+    config, loop, zookeeper, clock = context.config, context.loop, context.zookeeper, context.machine.clock
+    authorizer, metadata, node_id = identity.authorizer, identity.metadata, identity.node_id
+    entity_configs, topic_configs, topics = identity.entity_configs, identity.topic_configs, member.topics
+    replicas = storage.replicas
     group_configs = GroupConfigs(entity_configs, config.groups)
     return bind_handlers(
-        AclHandlers(acls, member.peers),
-        AlterConfigsHandlers(dynamic_configs, entity_configs, group_configs, metadata, node_id, topic_configs),
+        AclHandlers(identity.acls, member.peers),
+        AlterConfigsHandlers(identity.dynamic_configs, entity_configs, group_configs, metadata, node_id, topic_configs),
         ApiVersionsHandlers(member.cluster_id, node_id, member.peers, VERSIONS),
         ConsumerGroupHandlers(authorizer, clock, groups),
-        ControllerHandlers(member.controller, links, metadata, topics, zookeeper),
+        ControllerHandlers(member.controller, storage.links, metadata, topics, zookeeper),
         ControllerMessageHandlers(member.controller, controller_messages, entity_configs),
-        DelegationTokenHandlers(authorizer, clock, config.network, machine.nonce, tokens),
-        DeleteRecordsHandlers(loop, metadata, replicas, tiers),
+        DelegationTokenHandlers(authorizer, clock, config.network, context.machine.nonce, identity.tokens),
+        DeleteRecordsHandlers(loop, metadata, replicas, storage.tiers),
         DescribeConfigsHandlers(group_configs, metadata, node_id, topic_configs),
         FindCoordinatorHandlers(coordinator_topics, metadata),
         GroupHandlers(clock, groups, share.store),
-        LogDirHandlers(logs),
-        MetadataHandlers(authorizer, member.cluster_id, limited_log, metadata, topics, zookeeper),
+        LogDirHandlers(storage.logs),
+        MetadataHandlers(authorizer, member.cluster_id, context.limited_log, metadata, topics, zookeeper),
         OffsetHandlers(clock, groups, metadata),
-        QuorumHandlers(clock, member.cluster_id, entity_configs, metadata, quorum, zookeeper),
+        QuorumHandlers(clock, member.cluster_id, entity_configs, metadata, context.quorum, zookeeper),
         QuotaHandlers(entity_configs),
         SaslHandlers(),
         ScramHandlers(entity_configs),

@@ -6,19 +6,16 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from corral.kafka.log.config import LogConfig
     from corral.kafka.log.dirs.manager import LogManager
+    from corral.kafka.metadata.topic_configs import TopicConfigs
     from corral.kafka.replication.fetcher import Fetchers
     from corral.kafka.replication.quotas import ReplicationQuotas
     from corral.kafka.server.dynamic_configs import Reconfiguration
     from corral.kafka.server.network.socket_server import SocketServer
-    from corral.kafka.tiers.settings import TierSettings
     from corral.kafka.tiers.tiers import Tiers
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class Reconfigurer:
     """See the module."""
 
@@ -26,10 +23,8 @@ class Reconfigurer:
     logs: LogManager
     replication_quotas: ReplicationQuotas
     socket_server: SocketServer
-    config_of: Callable[[str], LogConfig]
-    tier_settings: TierSettings
-    """Those in force. Tiered storage starts with them, after the logs are open, and is then put into ``tiers``."""
-    tiers: Tiers | None = None
+    topic_configs: TopicConfigs
+    tiers: Tiers | None
 
     def configure_broker(self, settings: Reconfiguration) -> None:
         """Follow the dynamic settings of the broker. Those for topics and for TLS go other ways."""
@@ -39,7 +34,6 @@ class Reconfigurer:
         self.logs.cordoned = settings.storage.cordoned
         self.fetchers.configure(settings.replication)
         self.replication_quotas.configure(settings.replication_quotas)
-        self.tier_settings = settings.tiers
         if self.tiers is not None:
             self.tiers.configure(settings.tiers)
         self.socket_server.advertise(settings.network.advertised_addresses)
@@ -48,6 +42,6 @@ class Reconfigurer:
         """Give the logs of a topic its new settings; None: the defaults of all topics have changed."""
         for (topic, _), opened in self.logs:
             if changed in (None, topic):
-                self.logs.configure(opened, self.config_of(topic))
+                self.logs.configure(opened, self.topic_configs[topic])
         if self.tiers is not None:
             self.tiers.topic_configured(changed)

@@ -25,9 +25,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from corral.client import State
-    from corral.kafka.controller.member import ClusterMember
+    from corral.client import Client, State
     from corral.kafka.log.dirs.manager import LogManager
+    from corral.kafka.metadata.cache import MetadataCache
     from corral.system.host import Machine
 
 log = logging.getLogger(__name__)
@@ -48,11 +48,19 @@ class RestoreDetector:
     """See the module."""
 
     def __init__(
-        self, logs: LogManager, member: ClusterMember, machine: Machine, fail: Callable[[StorageError], None]
+        self,
+        logs: LogManager,
+        metadata: MetadataCache,
+        broker_id: int,
+        zookeeper: Client,
+        machine: Machine,
+        fail: Callable[[StorageError], None],
     ) -> None:
         """``fail`` ends the broker: its epochs, watches and caches belong to a history that the cluster has lost."""
         self._logs = logs
-        self._member = member
+        self._metadata = metadata
+        self._broker_id = broker_id
+        self._zookeeper = zookeeper
         self._machine = machine
         self._fail = fail
         self._number = 0
@@ -63,18 +71,18 @@ class RestoreDetector:
     async def check(self) -> None:
         """Call it before the logs are opened. Raises ZnodeDataError, SessionExpired."""
         stored = max(max(stored_generation(each.path), _stored_number(each.path)) for each in self._logs.directories)
-        if stored and await disown_if_restored(self._member.zookeeper, self._member.broker_id, stored):
+        if stored and await disown_if_restored(self._zookeeper, self._broker_id, stored):
             log.warning(
                 "the cluster's metadata is older than the logs of this broker, so its partitions wait for all their"
                 " replicas. %s",
                 _ADVICE,
             )
 
-    def start(self) -> None:
+    def start(self, generation: int) -> None:
         """Call it when the broker has registered."""
-        self._number = self._member.generation.number
-        self._member.metadata.on_update(self._is_due.set)
-        self._member.zookeeper.on_state(self._state_changed)
+        self._number = generation
+        self._metadata.on_update(self._is_due.set)
+        self._zookeeper.on_state(self._state_changed)
         self._task = asyncio.get_running_loop().create_task(self._follow(), name="restore detector")
 
     def close(self) -> None:
@@ -82,12 +90,12 @@ class RestoreDetector:
         if self._task is not None:
             self._task.cancel()
             self._task = None
-            self._member.metadata.off_update(self._is_due.set)
-            self._member.zookeeper.off_state(self._state_changed)
+            self._metadata.off_update(self._is_due.set)
+            self._zookeeper.off_state(self._state_changed)
 
     async def record_stop(self) -> None:
         """Call it when the broker has left the ISRs."""
-        if self._member.zookeeper.state.is_connected:
+        if self._zookeeper.state.is_connected:
             with suppress(TimeoutError):
                 await self._advance(_STOP_WAIT_S)
 
@@ -110,7 +118,7 @@ class RestoreDetector:
         """Take and keep the next number. False if the counter has gone back."""
         try:
             async with asyncio.timeout(timeout_s):
-                number = await advance_counter(self._member.zookeeper, self._member.broker_id, self._number)
+                number = await advance_counter(self._zookeeper, self._broker_id, self._number)
         except (KeeperError, ClientClosedError, ZnodeDataError):
             self._is_due.set()
             return True

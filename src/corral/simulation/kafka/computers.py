@@ -104,7 +104,7 @@ class BrokerProgram:
 
     def __init__(self, config: BrokerConfig, machine: Machine) -> None:
         self.stopped = asyncio.Event()
-        self.broker: Broker | None = None
+        self.created: Broker | None = None
         """Set once the coordination service has answered."""
         self._config = config
         self._machine = machine
@@ -112,9 +112,14 @@ class BrokerProgram:
         self._watch: asyncio.Task[None] | None = None
 
     @property
+    def broker(self) -> Broker | None:
+        """The broker, once it has opened its logs."""
+        return self.created if self.created is not None and self.created.is_built else None
+
+    @property
     def failed(self) -> Exception | None:
         """Why the broker ended by itself."""
-        return None if self.broker is None else self.broker.failed
+        return None if self.created is None else self.created.failed
 
     async def start(self) -> None:
         """Return once clients can connect. Without the coordination service the program ends, and is started again."""
@@ -128,7 +133,7 @@ class BrokerProgram:
         )
         try:
             self._client = await zookeeper.start()
-            self.broker = broker = Broker(self._config, zookeeper, self._machine)
+            self.created = broker = Broker(self._config, zookeeper, self._machine)
             await broker.start()
         except (client.ConnectionLoss, client.SessionExpired):
             self.stopped.set()
@@ -295,7 +300,7 @@ class _ObservedNode(Node):
         self._program = program
 
     def make_broker(self, zookeeper: client.Client) -> Broker:
-        broker = self._program.broker = super().make_broker(zookeeper)
+        broker = self._program.created = super().make_broker(zookeeper)
         return broker
 
 

@@ -237,7 +237,7 @@ async def find_coordinator_partition(program: BrokerProgram, topic: str, key: st
     """The partition whose leader coordinates a group or transactional id. Creates its topic if it is missing."""
     broker = _broker(program)
     if not broker.metadata.partition_count(topic):
-        error = await broker.coordinator_topics.create(topic)
+        error = await broker.serving.coordinators.topics.create(topic)
         if error:
             raise ServerError(f"there is no coordinator: {error.name}")
     return TopicPartition(topic, coordinator_partition(key, broker.metadata.partition_count(topic)))

@@ -50,12 +50,12 @@ class FailingBroker(Broker):
     async def start(self) -> None:
         """Start, and step between the listeners and the handlers."""
         await super().start()
-        self.socket_server.intercept(self._dispatch, lambda: bool(self.failures.get(_PRODUCE)))
+        self.identity.socket_server.intercept(self._dispatch, lambda: bool(self.failures.get(_PRODUCE)))
 
     def _dispatch(self, pending: PendingResponse, data: memoryview, start: int, end: int) -> None:
         failures = self.failures.get(int.from_bytes(data[start : start + 2])) if end - start >= HEADER_BYTES else None
         if not failures or pending.connection.listener == self._spared:
-            self.dispatcher.handle(pending, data, start, end)
+            self.serving.dispatcher.handle(pending, data, start, end)
             return
         failure = failures.popleft()
         if failure.error is not None:

@@ -130,12 +130,12 @@ async def test_a_running_broker_follows_tombstones_but_keeps_a_topic_that_exists
         broker = cluster.brokers[3]
         epoch = broker.controller.broker_epoch
         cluster.expire(3)
-        await until(lambda: (live := cluster.controller.member.live_broker(3)) and live.epoch > epoch)
+        await until(lambda: (live := cluster.controller.controller.live_broker(3)) and live.epoch > epoch)
         await write_tombstone(cluster.zookeeper, 3, "t", await create_with_a_record(cluster))
         await tombstones_gone(cluster)
         assert broker.logs.find("t", 0).end_offset == 1
 
-        monkeypatch.setattr(cluster.controller.controller_channel, "send", lambda *_: None)
+        monkeypatch.setattr(cluster.controller.serving.controller_channel, "send", lambda *_: None)
         await delete(cluster)
         await tombstones_gone(cluster)
         assert broker.logs.find("t", 0) is broker.replicas.find("t", 0) is None
@@ -169,7 +169,7 @@ async def test_internal_topics_grow_as_brokers_join(tmp_path):
 
     async with broker_cluster(tmp_path, 1, **SMALL) as cluster:
         for name in INTERNAL_TOPICS:
-            assert not await cluster.brokers[1].coordinator_topics.create(name)
+            assert not await cluster.brokers[1].serving.coordinators.topics.create(name)
         await cluster.start(2)
         await until(lambda: have(cluster, 2, 1))
         await stop(cluster, 1)
@@ -184,7 +184,7 @@ async def test_internal_topics_grow_as_brokers_join(tmp_path):
 async def test_settings_and_reassignments_of_internal_topics_hold(tmp_path):
     given = {"transaction_state_log_min_isr": 2, "share_coordinator_state_topic_replication_factor": 1}
     async with broker_cluster(tmp_path, 1, **given, **SMALL) as cluster:
-        create = cluster.brokers[1].coordinator_topics.create
+        create = cluster.brokers[1].serving.coordinators.topics.create
         assert await create(TRANSACTIONS) == ErrorCode.COORDINATOR_NOT_AVAILABLE
         assert not await create(SHARE_GROUPS)
         assert not await create(OFFSETS)

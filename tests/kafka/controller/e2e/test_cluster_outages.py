@@ -243,7 +243,7 @@ async def test_damage_that_the_start_does_not_read_is_repaired_from_another_repl
         intact = segment.read_bytes()
         segment.write_bytes(intact[: len(BATCH) - 2] + b"b" + intact[len(BATCH) - 1 :])
         await start(cluster, 1)
-        scrubber = cluster.brokers[1].scrubber
+        scrubber = cluster.brokers[1].serving.replication.scrubber
         await until(lambda: scrubber.damaged)
         await start(cluster, 2)
         await until(lambda: scrubber.repairs)
@@ -332,7 +332,9 @@ async def test_a_full_broker_stays_out_of_the_isr_until_it_has_space(tmp_path):
     async with with_two_records(tmp_path) as cluster:
         full = cluster.brokers[leader(cluster).leader]
         full.controller.report_space(is_full=True)
-        await until(lambda: any(broker.isr_requests.failures for broker in cluster.brokers.values()))
+        await until(
+            lambda: any(broker.serving.replication.isr_requests.failures for broker in cluster.brokers.values())
+        )
         await write(cluster, 2)
         assert full.node_id not in leader(cluster).isr
         full.logs.on_space()
@@ -401,7 +403,9 @@ async def test_no_log_is_deleted_while_it_could_be_elected(tmp_path, monkeypatch
         await reassign([2])
         await until(lambda: len(electable) == 2 and leader(cluster) and leader(cluster).replicas == (2,))
         if is_cancelled:
-            cluster.brokers[3].replicas.on_leadership.remove(cluster.brokers[3].fetchers.leadership_changed)
+            cluster.brokers[3].replicas.on_leadership.remove(
+                cluster.brokers[3].serving.replication.fetchers.leadership_changed
+            )
             await reassign([1, 3])
             await until(lambda: 1 in leader(cluster).isr)
             await reassign(None)

@@ -82,8 +82,8 @@ async def test_rejected_and_exhausted_records_arrive_after_their_member_has_left
             "__dlq.errors.message": b"Offset rejected by client.",
         }
         assert dict(failing.headers)["__dlq.errors.message"] == b"Offset delivery count exceeded the threshold."
-        (key,) = broker.share_groups.states.all_keys()
-        while (await broker.share_groups.store.summary(key))[1].start_offset != 4:
+        (key,) = broker.serving.coordinators.share_groups.states.all_keys()
+        while (await broker.serving.coordinators.share_groups.store.summary(key))[1].start_offset != 4:
             await asyncio.sleep(0.01)
 
 

@@ -193,7 +193,9 @@ async def test_acknowledgements_survive_their_brokers(tmp_path: Path) -> None:
             assert await worker.take(2) == [8, 9]
         deleted = await ask_coordinator(brokers, DeleteGroupsRequest(groups_names=["q"]), 2)
         assert [each.error_code for each in deleted.results] == [0]
-        assert not any(broker.share_groups.states.all_keys() for broker in brokers.running.values())
+        assert not any(
+            broker.serving.coordinators.share_groups.states.all_keys() for broker in brokers.running.values()
+        )
 
 
 async def test_settings_that_a_broker_has_not_heard_of(tmp_path: Path) -> None:

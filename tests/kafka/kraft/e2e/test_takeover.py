@@ -427,7 +427,10 @@ def test_dynamic_passwords_need_no_encoder_secret(tmp_path):
             writer.transport.abort()
             change = Change(f"{prefix}.key.password", Operation.SET, "q")
             assert (
-                services.broker.dynamic_configs.change("brokers/1", [change], is_replacement=False)[change.name] == "q"
+                services.broker.identity.dynamic_configs.change("brokers/1", [change], is_replacement=False)[
+                    change.name
+                ]
+                == "q"
             )
 
     run(test())

@@ -94,7 +94,7 @@ def describe(address: str) -> dict[str, ConfigEntry]:
 
 def test_consumers_read_in_their_rack_and_replication_can_be_throttled(tmp_path: Path) -> None:
     def sent_bytes(broker: Any) -> int:
-        return broker.traffic.by_topic()[0].bytes_out
+        return broker.serving.traffic.by_topic()[0].bytes_out
 
     async def test() -> None:
         async with brokers(tmp_path) as running:
@@ -105,13 +105,13 @@ def test_consumers_read_in_their_rack_and_replication_can_be_throttled(tmp_path:
                 values = await asyncio.to_thread(read_all, address, f"rack-{broker_id}")
                 assert values == [b"%d" % value for value in range(100)]
                 assert {key for key, broker in running.items() if sent_bytes(broker) > before[key]} == {broker_id}
-            quota = running[1].replication_quotas.leader
+            quota = running[1].serving.replication.quotas.leader
             assert not quota.is_limited
             assert RATE not in await asyncio.to_thread(describe, address)
             await asyncio.to_thread(throttle, address)
             await until(lambda: quota.is_limited)
             entry = (await asyncio.to_thread(describe, address))[RATE]
             assert (entry.value, entry.is_sensitive, entry.is_read_only) == ("5000", False, False)
-            assert not running[2].replication_quotas.leader.is_limited
+            assert not running[2].serving.replication.quotas.leader.is_limited
 
     asyncio.run(test())

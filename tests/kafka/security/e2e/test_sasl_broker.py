@@ -201,7 +201,7 @@ async def test_brokers_log_in_at_each_other(tmp_path: Path) -> None:
 async def test_expired_delegation_tokens_are_removed(tmp_path: Path) -> None:
     settings = {"delegation_token_secret_key": "k", "delegation_token_expiry_check_interval_ms": 100}
     async with running_broker(tmp_path, **PLAIN, **settings) as services:
-        tokens = services.broker.tokens
+        tokens = services.broker.identity.tokens
         kept = await tokens.create("kept", "User:alice", "User:alice", (), -1)
         await tokens.create("gone", "User:alice", "User:alice", (), 200)
         assert len(list(tokens)) == 2

@@ -224,7 +224,7 @@ async def test_a_request_that_fails_by_a_bug_gets_an_answer_or_the_end(tmp_path:
 
     async with running_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
         assert services.broker is not None
-        handlers = services.broker.dispatcher._table
+        handlers = services.broker.serving.dispatcher._table
         handlers[DescribeClusterRequest.API_KEY] = handlers[MetadataRequest.API_KEY] = fail
         assert (await client.ask(DescribeClusterRequest(), 0)).error_code == ErrorCode.UNKNOWN_SERVER_ERROR
         client.send(MetadataRequest(topics=[]), 9)
@@ -237,7 +237,7 @@ async def test_a_client_over_its_quota_is_answered_and_then_waits(tmp_path: Path
         assert services.broker is not None
         await client.create_topic("t")
         await services.broker.member.entity_configs.write("clients/test", {"producer_byte_rate": "1000"})
-        while not services.broker.throttling.is_active:
+        while not services.broker.serving.throttling.is_active:
             await asyncio.sleep(0.01)
         request = produce_request("t", b"x" * 10_100)
         response = await client.ask(request, 9)
@@ -249,7 +249,7 @@ async def test_a_client_over_its_quota_is_answered_and_then_waits(tmp_path: Path
 async def test_quotas_do_not_slow_down_other_brokers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with running_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
         assert services.broker is not None
-        throttling = services.broker.throttling
+        throttling = services.broker.serving.throttling
         throttling.configure("users/<default>", {HANDLING_TIME: "1"})
         charged = []
         monkeypatch.setattr(throttling, "charge", lambda key, *_: charged.append(key) or 0)
@@ -268,7 +268,7 @@ async def test_a_client_creates_no_more_partitions_than_its_quota_allows(tmp_pat
 
     async with running_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
         assert services.broker is not None
-        services.broker.throttling.configure("clients/test", {MUTATIONS: "1"})
+        services.broker.serving.throttling.configure("clients/test", {MUTATIONS: "1"})
         assert (await client.ask(creation("a"), 6)).topics[0].error_code == ErrorCode.NONE
         refused = await client.ask(creation("b"), 6)
         assert refused.topics[0].error_code == ErrorCode.THROTTLING_QUOTA_EXCEEDED

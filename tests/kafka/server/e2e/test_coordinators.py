@@ -125,11 +125,11 @@ async def ask_again(client: KafkaConnection, request: Any, version: int, *transi
 
 def delay_markers(broker: Broker) -> None:
     """Let the ends of transactions from other brokers take effect a little later."""
-    handlers: Any = broker.dispatcher._table
+    handlers: Any = broker.serving.dispatcher._table
     write = handlers[WriteTxnMarkersRequest.API_KEY]
 
     def write_later(*arguments: object) -> None:
-        broker.loop.call_later(0.03, write, *arguments)
+        asyncio.get_running_loop().call_later(0.03, write, *arguments)
 
     handlers[WriteTxnMarkersRequest.API_KEY] = write_later
 
@@ -145,7 +145,7 @@ def test_records_add_their_partition_at_another_broker(tmp_path: Path) -> None:
                 pass
             leader = brokers.leader("t")
             names = (f"x{number}" for number in range(100))
-            partition_of = brokers[leader].transactions.partition_of
+            partition_of = brokers[leader].serving.coordinators.transactions.coordinator.partition_of
             name = next(each for each in names if brokers.leader(TRANSACTIONS, partition_of(each)) != leader)
             coordinator = await connect(brokers, brokers.leader(TRANSACTIONS, partition_of(name)))
             client = await connect(brokers, leader)

@@ -71,16 +71,16 @@ async def set_quota(client: KafkaConnection, kind: str, name: str | None, key: s
 
 def in_force(broker: Broker) -> dict[str, Any]:
     """For each reconfigurable key that is a number, the value that the part of the broker works with."""
-    logs, tiers, connections = broker.logs.settings, broker.tiers.context.settings, broker.connections
+    logs, tiers, connections = broker.logs.settings, broker.storage.tiers.context.settings, broker.connections
     return {
-        "follower.replication.throttled.rate": broker.replication_quotas.follower._limit,
-        "leader.replication.throttled.rate": broker.replication_quotas.leader._limit,
+        "follower.replication.throttled.rate": broker.serving.replication.quotas.follower._limit,
+        "leader.replication.throttled.rate": broker.serving.replication.quotas.leader._limit,
         "max.connection.creation.rate": connections._max_rate,
         "max.connections": connections._max,
         "max.connections.per.ip": connections._max_per_host,
-        "num.io.threads": broker.threads.io_max,
-        "num.network.threads": broker.threads.network_max,
-        "num.replica.fetchers": broker.fetchers._settings.num_replica_fetchers,
+        "num.io.threads": broker.identity.socket_server.threads.io_max,
+        "num.network.threads": broker.identity.socket_server.threads.network_max,
+        "num.replica.fetchers": broker.serving.replication.fetchers._settings.num_replica_fetchers,
         **{
             key: getattr(group, name)
             for group in (logs, tiers)
@@ -173,7 +173,7 @@ async def test_stored_settings_that_cannot_be_followed(tmp_path: Path, caplog: p
         await store(cluster, "<default>", {"retention.ms": "1", **of_listener})
         await store(cluster, 2, {"background.threads": "2", "max.connections": "many", "num.replica.fetchers": "3"})
         broker = await cluster.start(2, cluster_id="5L6g3nShT-eMCtK--X86sw")
-        assert broker.fetchers._settings.num_replica_fetchers == 3
+        assert broker.serving.replication.fetchers._settings.num_replica_fetchers == 3
         assert "background.threads in /config/brokers/2 has no effect" in caplog.text
         assert "retention.ms in /config/brokers/<default> has no effect" in caplog.text
         assert "max.connections has a wrong value" in caplog.text
@@ -246,7 +246,7 @@ async def test_advertised_listeners_and_cordoned_directories_in_a_cluster(tmp_pa
 def use_up(broker: Broker, admit: Any) -> None:
     """Count connections until the rate is reached."""
     for _ in range(3601):
-        if admit(broker._connection_rates):
+        if admit(broker.identity.connection_rates):
             return
     raise AssertionError("the rate has no limit")
 
@@ -284,7 +284,7 @@ async def test_connection_rates(tmp_path: Path) -> None:
         assert await set_quota(admin, "ip", None, "connection_creation_rate", 1) == ErrorCode.NONE
         await (await connect())[1]
         use_up(broker, lambda rates: rates.admit_host("127.0.0.1"))
-        assert broker._connection_rates.admit_host("127.0.0.2") == 0
+        assert broker.identity.connection_rates.admit_host("127.0.0.2") == 0
         _, rejected = await connect()
         assert len(broker.connections._rejected) == 1
         assert await set_quota(admin, "ip", "::ffff:127.0.0.1", "connection_creation_rate", 100) == ErrorCode.NONE

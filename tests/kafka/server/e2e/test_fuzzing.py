@@ -120,7 +120,7 @@ def test_no_request_harms_the_broker(
             requests = Requests(random, [topic.topic_id for topic in broker.metadata.topics.values()], broker.port)
             kinds = [
                 (APIS[key].request, version)
-                for key, versions in broker.dispatcher.versions.items()
+                for key, versions in broker.serving.dispatcher.versions.items()
                 for version in versions
                 if (key in OF_CONTROLLER) == is_controller
                 for _ in range(6 if "member_id" in APIS[key].request._fields and len(versions) < 4 else 1)

@@ -12,7 +12,7 @@ LOGGER = {"resource_type": 8, "resource_name": "0"}
 def test_levels_are_set_inherited_and_checked(tmp_path, caplog):
     # This restores both levels after the test.
     caplog.set_level("INFO")
-    caplog.set_level("INFO", "corral.kafka.server.broker")
+    caplog.set_level("INFO", "corral.kafka.server.phases.identity")
 
     async def test():
         async with running_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
@@ -26,8 +26,8 @@ def test_levels_are_set_inherited_and_checked(tmp_path, caplog):
                 return (await client.ask(request, 1)).responses[0].error_code
 
             assert await alter("root", "ERROR") == await alter("root", "DEBUG", validate_only=True) == 0
-            assert await alter("corral.kafka.server.broker", None) == 0
-            assert not logging.getLogger("corral.kafka.server.broker").isEnabledFor(logging.WARNING)
+            assert await alter("corral.kafka.server.phases.identity", None) == 0
+            assert not logging.getLogger("corral.kafka.server.phases.identity").isEnabledFor(logging.WARNING)
             resource = configs.DescribeConfigsResource(**LOGGER, configuration_keys=["root"])
             described = await client.ask(configs.DescribeConfigsRequest(resources=[resource]), 4)
             assert [entry.value for entry in described.results[0].configs] == ["ERROR"]

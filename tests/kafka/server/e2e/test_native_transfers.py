@@ -105,17 +105,17 @@ def test_records_arrive_once_and_in_order(tmp_path: Path, monkeypatch, caplog, p
             )
             assert read == {key: value for each in written for key, value in each.items()}
             assert read == {(each.index, at): value for each in follower.replicas for at, value in everything(each.log)}
-            counts = leader.threads.counts()
+            counts = leader.identity.socket_server.threads.counts()
             assert counts.network_threads <= 2
             assert counts.io_threads <= 3
             assert min(counts.received_bytes, counts.sent_bytes, counts.validated_batches) > 0
-            assert follower.threads.counts().received_bytes
+            assert follower.identity.socket_server.threads.counts().received_bytes
 
             # Threads check nothing for a client that has never been allowed to write.
             stranger = await connect(port)
             for _ in range(3):
                 await stranger.ask(request_of(batch(b"value", codec=Codec.ZSTD), topic="unknown"), 9)
-            assert leader.threads.counts().validated_batches == counts.validated_batches
+            assert leader.identity.socket_server.threads.counts().validated_batches == counts.validated_batches
 
             # Clients that leave while a thread receives for them, or sends.
             for frame in (
@@ -151,7 +151,7 @@ def test_records_arrive_once_and_in_order(tmp_path: Path, monkeypatch, caplog, p
             slow.send(fetch_all([0] * PARTITIONS), 11)
             await slow.reader.readexactly(4)
             await brokers.crash(1)
-            assert leader.threads.counts()[:2] == (0, 0)
+            assert leader.identity.socket_server.threads.counts()[:2] == (0, 0)
             for client in clients:
                 client.writer.transport.abort()
 

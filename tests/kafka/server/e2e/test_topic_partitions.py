@@ -32,7 +32,7 @@ def test_pages(tmp_path):
                 await client.create_topic(name, partitions)
             await until(lambda: services.broker.metadata.partition_total == 8)
             denial = Entry("User:*", "*", Operation.ALL, Permission.DENY)
-            await services.broker.acls.add(Pattern(ResourceType.TOPIC, "b"), [denial])
+            await services.broker.identity.acls.add(Pattern(ResourceType.TOPIC, "b"), [denial])
 
             assert await page(client) == ([("a", [0, 1, 2]), ("c", [0, 1]), ("d", [0])], None)
             assert await page(client, limit=0) == ([("a", [0])], ("a", 1))

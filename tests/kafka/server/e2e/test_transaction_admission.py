@@ -1,5 +1,6 @@
 """A transactional batch is appended only if it was verified, whatever happens while its request waits (KIP-890)."""
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -49,7 +50,7 @@ async def test_an_ended_transaction_and_a_new_leadership_are_not_taken_for_verif
         broker.replicas.resign(broker.replicas.find("t", 2))
         number = client.send(transactional(3, sequence=1), 9)
         await until(lambda: questions)
-        broker._transactions.admission.transaction_ended([("t", 0)], 5)
+        broker.serving.coordinators.transactions.admission.transaction_ended([("t", 0)], 5)
         broker.replicas.end_resignation(broker.replicas.find("t", 2))
         questions.pop()({})
         expected = [ErrorCode.INVALID_TXN_STATE, 0, ErrorCode.NOT_LEADER_OR_FOLLOWER]
@@ -66,7 +67,7 @@ async def test_a_wide_request_verifies_each_batch_in_the_turn_that_appends_it(tm
         def ask(self, transactional_id, producer, partitions, done, *, adds) -> None:
             questions.append({index for _, index in partitions})
             before = [log.end_offset for log in logs]
-            services.broker.loop.call_soon(answer, done, before)
+            asyncio.get_running_loop().call_soon(answer, done, before)
 
         def answer(done, before) -> None:
             asked = questions[-1]
@@ -101,7 +102,7 @@ async def test_offsets_are_refused_after_the_marker_of_their_transaction(
         number = client.send(commit, 5)
         await until(lambda: questions)
         abort = WritableTxnMarker(producer_id=5, producer_epoch=marker_epoch, transaction_version=2)
-        broker._transactions.markers.append(abort, [(OFFSETS, 0)], lambda _: None)
+        broker.serving.coordinators.transactions.markers.append(abort, [(OFFSETS, 0)], lambda _: None)
         questions.pop()({})
         assert (await client.receive(commit, 5, number)).topics[0].partitions[0].error_code == code
         assert broker.groups.registry.find("g").offsets.is_stable("t", 0) == bool(code)

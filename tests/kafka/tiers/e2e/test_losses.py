@@ -52,7 +52,7 @@ async def test_an_empty_mount_point_is_not_an_empty_store(
     store, disk = tmp_path / "store", tmp_path / "disk"
     async with tiered_broker(tmp_path) as services, await KafkaConnection.open(services) as client:
         await fill(client, services)
-        await until(lambda: services.broker.tiers._is_marker_noted)
+        await until(lambda: services.broker.storage.tiers._is_marker_noted)
         if is_from_older_version:
             await services.broker.member.zookeeper.delete(MARKER_SEEN)
     if is_from_older_version:
@@ -63,7 +63,7 @@ async def test_an_empty_mount_point_is_not_an_empty_store(
         assert "Is its disk mounted" in caplog.text
         for _ in range(10):
             await client.produce("t", b"x" * 500)
-        context = services.broker.tiers.context
+        context = services.broker.storage.tiers.context
         failures = context.copy_failures
         await until(lambda: context.copy_failures > failures + 1)
         assert not list(store.iterdir())

@@ -115,7 +115,7 @@ async def test_a_store_that_fails_or_loses_something(tmp_path: Path, monkeypatch
             assert (await client.produce("t", value, timestamp=1000 * offset)).error_code == 0
         # Nothing is deleted that is not copied, and new records are served.
         start = log.start_offset
-        await until(lambda: services.broker.tiers.context.copy_failures > 2)
+        await until(lambda: services.broker.storage.tiers.context.copy_failures > 2)
         assert log.start_offset == start
         assert (await read_all(client, start, 80))[0] == RECORDS[start]
         assert (await until_answered(client, 20)).error_code == ErrorCode.KAFKA_STORAGE_ERROR
@@ -254,4 +254,4 @@ async def test_late_writes_do_not_stay_when_tiering_is_switched_off(tmp_path, mo
             held[write].set()
             await asyncio.sleep(10)
             assert not folder.exists(), (write, list(folder.rglob("*")))
-        assert services.broker.tiers.context.copied_segments == 1
+        assert services.broker.storage.tiers.context.copied_segments == 1

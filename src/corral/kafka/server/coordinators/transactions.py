@@ -87,6 +87,7 @@ class Transactions:
     def close(self) -> None:
         """Stop all work."""
         self.admission.close()
+        self.producer_ids.close()
         self._deleted.close()
         self._requests.close()
         self._loader.stop()

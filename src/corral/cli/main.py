@@ -17,6 +17,7 @@ import click
 from corral.cli.vocabulary import apply_vocabulary
 from corral.ops.errors import OpsError, UsageError
 from corral.system import timeouts
+from corral.system.input_files import TooLargeError
 from corral.system.settings.errors import ConfigError
 from corral.version import __version__
 
@@ -153,8 +154,10 @@ class Subcommands(click.Group):
             return super().invoke(ctx)
         except UsageError as error:
             raise click.UsageError(str(error)) from error
-        except OpsError as error:
+        except (OpsError, TooLargeError) as error:
             raise click.ClickException(str(error)) from error
+        except MemoryError:
+            raise click.ClickException("out of memory: is an input larger than this command expects?") from None
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the list of commands."""

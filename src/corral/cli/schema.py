@@ -15,6 +15,7 @@ from corral.cli.registry_option import registry_option
 from corral.schemas import registry as client
 from corral.schemas.files import read_source
 from corral.schemas.kinds import SchemaError
+from corral.system.input_files import read_input
 from corral.system.json_text import is_document, lay_out
 
 if TYPE_CHECKING:
@@ -45,7 +46,7 @@ def _file_options(command: Callable[..., None]) -> Callable[..., None]:
         if kind is None:
             raise click.UsageError(f"{file} does not end in {', '.join(_SUFFIXES)}: name its --type")
         with report_errors(OSError, SchemaError, UnicodeError):
-            text, imports = read_source(file, file.read_bytes(), is_protobuf=kind == "protobuf")
+            text, imports = read_source(file, read_input(file), is_protobuf=kind == "protobuf")
         command(draft=client.Draft(_KINDS[kind], text, imports, [*map(_reference, references)]), **others)
 
     return with_schema

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from corral.system.input_files import read_input_text
 from corral.system.net.preamble import Channel, Hello, Preamble
 from corral.system.settings.errors import ConfigError
 
@@ -239,7 +240,7 @@ def _read_login(settings: Mapping[str, str], properties: Mapping[str, str]) -> L
 
     path, section = Path(settings[_LOGIN_FILE]), settings.get("sasl.clientconfig", "Client")
     try:
-        modules = parse_jaas_file(path.read_text("utf-8"), properties).get(section)
+        modules = parse_jaas_file(read_input_text(path, "utf-8"), properties).get(section)
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError(f"cannot read {path}: {getattr(error, 'strerror', None) or 'it is not UTF-8'}") from None
     except JaasError as error:

@@ -25,6 +25,7 @@ from corral.client.errors import RequestTooLargeError
 from corral.console.errors import ConsoleError
 from corral.kafka.client.errors import ClientError, UnavailableError, UnsupportedError
 from corral.subtrees import SubtreeError
+from corral.system.documents import LimitError, parse_json
 from corral.system.http.users import Role
 
 if TYPE_CHECKING:
@@ -55,7 +56,6 @@ _STATUS: Final = (
     (ClientClosedError, HTTPStatus.SERVICE_UNAVAILABLE),
 )
 
-BODY_BYTES_MAX: Final = 64 << 20
 _STILL_THERE_S: Final = 15.0
 """Proxies close streams that are silent for long."""
 
@@ -95,18 +95,15 @@ class Call:
             raise ConsoleError(f"{name} must be a whole number, not {text!r}") from None
 
     async def body(self) -> bytes:
-        """What the page has sent. Raises ConsoleError if it is too long."""
-        content = bytearray()
-        async for piece in self.request.stream():
-            content += piece
-            if len(content) > BODY_BYTES_MAX:
-                raise ConsoleError("the request is too long", HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
-        return bytes(content)
+        """What the page has sent."""
+        return await self.request.body()
 
     async def json(self) -> dict[str, Any]:
         """The object that the page has sent."""
         try:
-            value = json.loads(await self.body() or b"{}")
+            value = parse_json(await self.body() or b"{}")
+        except LimitError as error:
+            raise ConsoleError(f"the request is refused: {error}") from None
         except ValueError:
             raise ConsoleError("the request is no JSON") from None
         if not isinstance(value, dict):

@@ -22,6 +22,9 @@ from corral.console.errors import ConsoleError
 from corral.console.screens.timeline_source import has_timeline
 from corral.console.sessions import Sessions
 from corral.system.clock import Clock
+from corral.system.documents import LimitError, parse_json
+from corral.system.http.bodies import lower_limit
+from corral.system.http.users import Role
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -35,6 +38,10 @@ if TYPE_CHECKING:
     from corral.system.http.users import User
     from corral.system.settings.console import ConsoleSettings
 
+BODY_BYTES_MAX: Final = 64 << 20
+"""An import of znodes is one request."""
+_LOGIN_BYTES_MAX: Final = 8 << 10
+_BODY_BYTES_MAX_BY_ROLE: Final = {None: _LOGIN_BYTES_MAX, Role.VIEWER: 16 << 20}
 _STATIC: Final = Path(__file__).parent / "static"
 _COOKIE: Final = "corral-console"
 _TOKEN_HEADER: Final = "x-corral-token"
@@ -50,7 +57,7 @@ _HEADERS: Final = {
 
 
 class SessionMiddleware:
-    """Finds the session of a request, and refuses changes that lack the session's CSRF token."""
+    """Finds the session of a request, limits the body by its role, and refuses changes without its CSRF token."""
 
     def __init__(self, app: ASGIApp, sessions: Sessions) -> None:
         self._app = app
@@ -75,6 +82,7 @@ class SessionMiddleware:
             await response(scope, receive, send_guarded)
             return
         request.state.session = session
+        lower_limit(scope, _BODY_BYTES_MAX_BY_ROLE.get(session.role, BODY_BYTES_MAX))
         await self._app(scope, receive, send_guarded)
 
 
@@ -108,11 +116,14 @@ async def _show_session(call: Call) -> object:
 
 async def _log_in(request: Request) -> Response:
     sessions: Sessions = request.app.state.sessions
+    lower_limit(request.scope, _LOGIN_BYTES_MAX)
     try:
-        given = await request.json()
+        given = parse_json(await request.body())
         session_id, session = await sessions.log_in(str(given["name"]), str(given["password"]))
     except ConsoleError as error:
         return JSONResponse({"error": str(error)}, error.status)
+    except LimitError as error:
+        return JSONResponse({"error": f"the request is refused: {error}"}, HTTPStatus.BAD_REQUEST)
     except (KeyError, TypeError, ValueError):
         return JSONResponse({"error": "name and password are missing"}, HTTPStatus.BAD_REQUEST)
     response = JSONResponse({"token": session.token})

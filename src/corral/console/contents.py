@@ -13,6 +13,7 @@ import yaml
 
 from corral.client import NULL
 from corral.console.errors import ConsoleError
+from corral.system.documents import VALUES_MAX, parse_json
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -21,6 +22,7 @@ _GZIP: Final = b"\x1f\x8b\x08"
 _UNZIPPED_MAX: Final = 8 << 20
 _GUESSED_MAX: Final = 200_000
 """Longer text is not tried as YAML, whose parser is slow."""
+_NESTING_MAX: Final = 1000
 _YAML: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
@@ -98,7 +100,7 @@ def _is_yaml_collection(text: str) -> bool:
 
 def _check_json(text: str) -> str | None:
     try:
-        json.loads(text)
+        parse_json(text, nesting_max=_NESTING_MAX)
     except json.JSONDecodeError as error:
         return f"line {error.lineno}, column {error.colno}: {error.msg}"
     except RecursionError:
@@ -111,8 +113,11 @@ def _check_json(text: str) -> str | None:
 def _check_yaml(text: str) -> str | None:
     try:
         # Events only: no object, no tag and no alias is made real.
-        for _ in yaml.parse(text, Loader=_YAML):
-            pass
+        depth = 0
+        for event in yaml.parse(text, Loader=_YAML):
+            depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
+            if depth > _NESTING_MAX:
+                return "too many levels"
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark
         place = f"line {mark.line + 1}, column {mark.column + 1}: " if mark is not None else ""
@@ -123,6 +128,8 @@ def _check_yaml(text: str) -> str | None:
 
 
 def _check_xml(text: str) -> str | None:
+    if text.count("<") > VALUES_MAX:
+        return f"it has more than {VALUES_MAX:,} tags"
     parser = expat.ParserCreate()
 
     def refuse(*_: object) -> None:

@@ -8,7 +8,7 @@ import secrets
 import sys
 from typing import TYPE_CHECKING
 
-from corral.console.app import make_app
+from corral.console.app import BODY_BYTES_MAX, make_app
 from corral.console.metrics.sources import make_recorders
 from corral.system.http.guard import HostPolicy
 from corral.system.http.users import Role, User, UsersFile, make_user
@@ -41,7 +41,7 @@ class Console:
         self._recording: list[asyncio.Task[None]] = []
         app = make_app(settings, clusters, _find_users(settings, clusters), self._recorders, stopping=self._stopping)
         policy = HostPolicy(settings.hosts, "--hostname or console.hosts", probe_paths=frozenset())
-        self._server = WebServer(app, settings.certificate, settings.key, policy)
+        self._server = WebServer(app, settings.certificate, settings.key, policy, body_bytes_max=BODY_BYTES_MAX)
 
     @property
     def url(self) -> str:

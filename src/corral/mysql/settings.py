@@ -5,19 +5,22 @@ from __future__ import annotations
 import os
 import re
 import zlib
-from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
 from enum import Enum
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.selection import Selection
 from corral.mysql.servers import Address
 from corral.mysql.source.row_filter import why_unusable
+from corral.system.input_files import read_input_text
 from corral.system.net.urls import parse_url
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.fields import Fields
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
 
 
 class ConflictRule(Enum):
@@ -287,7 +290,7 @@ def _read_address(task: _Table, side: str) -> Address:
         values["password"] = os.environ[variable]
     if (file := table.take("password_file", str, None)) is not None:
         try:
-            values["password"] = Path(file).read_text().rstrip("\r\n")
+            values["password"] = read_input_text(Path(file)).rstrip("\r\n")
         except OSError as error:
             raise ReplicationError(f"{table.at('password_file')}: cannot read {file}: {error.strerror}") from error
     try:

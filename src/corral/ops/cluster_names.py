@@ -15,6 +15,7 @@ from corral.ops.errors import OpsError
 from corral.ops.processes.file_kinds import is_broker_file, is_server_file
 from corral.ops.processes.programs import program_of
 from corral.ops.processes.server_arguments import ServerArguments
+from corral.system.input_files import read_input_text
 from corral.system.net.address import Address, parse_address
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.sources import entries_of_file
@@ -34,7 +35,7 @@ def configurations_in(directory: Path) -> list[Path]:
 
 def is_host_list(path: Path) -> bool:
     """Whether a file has lines ``HOST CONFIGURATION``, and not settings. Raises OSError."""
-    lines = [line.partition("#")[0] for line in path.read_text("latin-1").splitlines()]
+    lines = [line.partition("#")[0] for line in read_input_text(path, "latin-1").splitlines()]
     has_settings = any("=" in line for line in lines) or is_broker_file(path) or is_server_file(path)
     return not has_settings and {len(line.split()) for line in lines} - {0} == {2}
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.client.errors import ClientError
 from corral.registry.formats.parsing import require_libraries
 from corral.registry.http.api import Api
-from corral.registry.http.app import App
+from corral.registry.http.app import BODY_BYTES_MAX, App
 from corral.registry.store import Store
 from corral.system.clock import REAL_CLOCK
 from corral.system.http.guard import HostPolicy
@@ -49,7 +49,10 @@ class RegistryProgram:
         api = Api(config, self._store, functools.partial(asyncio.get_running_loop().run_in_executor, self._parsers))
         http, context = config.http, None if config.tls is None else make_context(config.tls, is_server=True)
         policy = HostPolicy(http.hosts, "--hostname or registry.hosts")
-        self._server = WebServer(App(api, self._store, http), http.certificate, http.key, policy, context)
+        app = App(api, self._store, http)
+        self._server = WebServer(
+            app, http.certificate, http.key, policy, context, body_bytes_max=BODY_BYTES_MAX, refuse=app.refuse
+        )
         self._tasks: list[asyncio.Task[object]] = []
 
     @property

@@ -5,8 +5,7 @@ from __future__ import annotations
 import hashlib
 import threading
 from collections import OrderedDict
-from pathlib import Path
-from typing import Any, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from corral.schemas.encoding import Encoder
 from corral.schemas.framing import (
@@ -23,6 +22,10 @@ from corral.schemas.kinds import Schema, SchemaError, UnknownSchemaError, make_s
 from corral.schemas.protobuf_fields import read_fields
 from corral.schemas.protobuf_values import View
 from corral.schemas.registry import find_latest, load_schema
+from corral.system.input_files import read_input_text
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 _GIVEN_MAX: Final = 200
 
@@ -190,7 +193,7 @@ class Schemas:
             with self._lock:
                 if (path, changed) not in self._in_folder:
                     kind = "avro" if path.suffix == ".avsc" else "protobuf"
-                    text = path.read_text("utf-8")
+                    text = read_input_text(path, "utf-8")
                     self._in_folder[path, changed] = make_schema(kind, text, imports=self.folder)
                 return self._in_folder[path, changed]
         return None

@@ -7,10 +7,9 @@ import json
 import re
 import subprocess
 import tempfile
-from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any, BinaryIO, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, BinaryIO, Final, NamedTuple
 
 from corral.schemas.avro_reading import drop_invalid_decimal, inline, make_reader
 from corral.schemas.avro_values import to_avro
@@ -24,8 +23,14 @@ from corral.schemas.protobuf_imports import (
 )
 from corral.schemas.protobuf_values import View, from_dict, to_dict
 from corral.system.child_python import python_command
+from corral.system.documents import parse_json
 from corral.system.extras import install_hint
 
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping
+
+_SCHEMA_NESTING_MAX: Final = 900
+"""Python's parser gives up soon after. Other registries accept deeper schemas than Corral's."""
 FIRST_MESSAGE: Final = (0,)
 """The path of a Protobuf message is its position in the file, and then those within other messages."""
 _COMPILE_S: Final = 30.0
@@ -113,7 +118,7 @@ def make_avro(text: str, named: dict[str, Any] | None = None, view: View = View.
     fastavro = import_fastavro()
     types = {} if named is None else named
     try:
-        source = json.loads(text, object_hook=drop_invalid_decimal)
+        source = parse_json(text, nesting_max=_SCHEMA_NESTING_MAX, object_hook=drop_invalid_decimal)
         # Registries accept a default of the wrong type, and reading with the writer's schema uses no default.
         parsed = fastavro.parse_schema(source, named_schemas=types, _ignore_default_error=True)
         read = make_reader(fastavro, parsed, types, view)

@@ -6,11 +6,12 @@ import base64
 import importlib.util
 import json
 import re
-from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
+from corral.system.input_files import read_input
+
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
     from pathlib import Path
 
 _META_EXTENSION: Final = 1088
@@ -104,7 +105,7 @@ def read_imports(text: str, folders: Sequence[Path]) -> dict[str, str]:
             path = next((folder / name for folder in folders if (folder / name).is_file()), None)
             if path is not None and name not in visited:
                 visited.add(name)
-                data = path.read_bytes()
+                data = read_input(path)
                 visit(source := data.decode(json.detect_encoding(data)))
                 texts[name] = source
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import sys
 import tempfile
 from contextlib import ExitStack, contextmanager
@@ -11,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, TextIO, cast
 
 from corral.subtrees.errors import SubtreeError
+from corral.subtrees.lines import LINE_BYTES_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -59,6 +59,10 @@ def opened(name: str | os.PathLike[str]) -> Iterator[BinaryIO]:
             yield stack.enter_context(Path(name).open("rb"))
             return
         kept = stack.enter_context(tempfile.TemporaryFile())
-        shutil.copyfileobj(sys.stdin.buffer, kept)
+        # The readers refuse a line that is too long, so the copy ends there.
+        while line := sys.stdin.buffer.readline(LINE_BYTES_MAX + 1):
+            kept.write(line)
+            if len(line) > LINE_BYTES_MAX:
+                break
         kept.seek(0)
         yield cast("BinaryIO", kept)

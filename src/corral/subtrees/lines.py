@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import base64
 import binascii
+import itertools
 import json
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -30,6 +31,8 @@ from corral.jute.paths import validate_path
 from corral.subtrees.errors import SubtreeError
 from corral.subtrees.paths import is_within, parent_of
 from corral.subtrees.reading import Entry
+from corral.system.documents import parse_json
+from corral.system.input_files import TooLargeError, read_line
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -39,6 +42,8 @@ if TYPE_CHECKING:
     from corral.subtrees.reading import Node
 
 FORMAT: Final = 1
+LINE_BYTES_MAX: Final = 256 << 20
+"""A znode has at most 1 MiB unless ``jute.maxbuffer`` is raised."""
 TURN: Final = 1000
 """After this many lines a reader lets other tasks of the event loop run."""
 _KEYS: Final = frozenset({"path", "data", "acl", "kind", "ttl", "stat"})
@@ -92,7 +97,7 @@ def data_object(data: bytes) -> str | dict[str, str] | None:
 
 def read_header(file: BinaryIO, name: str) -> Header:
     """Read the first line. Raises SubtreeError with the file and the line."""
-    value = _decode(file.readline(), f"{name}, line 1")
+    value = _decode(_read_line(file, f"{name}, line 1"), f"{name}, line 1")
     if value.get("corral_export") != FORMAT:
         if "corral_export" in value:
             raise SubtreeError(f"{name}, line 1: format {value['corral_export']!r}; this version knows {FORMAT}")
@@ -122,8 +127,10 @@ def read_entries(file: BinaryIO, name: str, root: str, *, incomplete: bool = Fal
     """
     seen: set[str] = set()
     ended: int | None = None
-    for number, line in enumerate(file, 2):
+    for number in itertools.count(2):
         place = f"{name}, line {number}"
+        if not (line := _read_line(file, place)):
+            break
         if not line.strip():
             continue
         if ended is not None:
@@ -150,13 +157,22 @@ def read_entries(file: BinaryIO, name: str, root: str, *, incomplete: bool = Fal
         raise SubtreeError(f"{name}: the last line is missing, so the file is incomplete; --incomplete accepts it")
 
 
+def _read_line(file: BinaryIO, place: str) -> bytes:
+    try:
+        return read_line(file, LINE_BYTES_MAX)
+    except TooLargeError as error:
+        raise SubtreeError(f"{place}: {error}") from None
+
+
 def _decode(line: bytes, place: str) -> dict[str, Any]:
     try:
-        value = json.loads(line.rstrip(b"\r\n"))
+        value = parse_json(line.rstrip(b"\r\n"))
     except UnicodeDecodeError as error:
         raise SubtreeError(f"{place}: not UTF-8 at byte {error.start}") from None
     except json.JSONDecodeError as error:
         raise SubtreeError(f"{place}, column {error.colno}: {error.msg}") from None
+    except ValueError as error:
+        raise SubtreeError(f"{place}: {error}") from None
     if not isinstance(value, dict):
         raise SubtreeError(f"{place}: not a JSON object")
     return value

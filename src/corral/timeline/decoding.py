@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from corral.schemas.avro_reading import AvroTime
 from corral.schemas.collection import Schemas, decode_with_own_schema
 from corral.schemas.encoding import Encoder
+from corral.schemas.files import DESCRIPTORS_BYTES_MAX
 from corral.schemas.framing import Headers, frame_in_headers, has_prefix, read_id
 from corral.schemas.kinds import (
     FIRST_MESSAGE,
@@ -30,6 +31,7 @@ from corral.schemas.kinds import (
 from corral.schemas.protobuf_values import View
 from corral.system.backoff import Backoff
 from corral.system.clock import REAL_CLOCK, Clock
+from corral.system.input_files import read_input
 from corral.timeline.avro_times import TimeForms
 from corral.timeline.errors import SpecificationError, TimelineError
 
@@ -249,7 +251,7 @@ def _choose_schema(schemas: Mapping[int, Schema]) -> Decode:
 def _read_descriptors(place: str) -> bytes:
     path = Path(place.removeprefix("file://"))
     try:
-        return path.read_bytes()
+        return read_input(path, DESCRIPTORS_BYTES_MAX)
     except OSError as error:
         raise SchemaError(f"cannot read {path}: {error.strerror}") from None
 

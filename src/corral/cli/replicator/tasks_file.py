@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tomllib
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -11,6 +10,8 @@ from corral.cli.output import report_errors
 from corral.mysql.errors import HopelessError
 from corral.mysql.settings import read_task
 from corral.mysql.sinks.topic_clients import portable_properties
+from corral.system.documents import parse_toml
+from corral.system.input_files import read_input
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.text_files import text_of
 
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 def read_tasks(path: Path) -> dict[str, dict[str, Any]]:
     """The table of each task. Raises click.ClickException if a setting is wrong."""
     try:
-        content = tomllib.loads(text_of(path.read_bytes()))
+        content = parse_toml(text_of(read_input(path)))
     except OSError as error:
         raise click.ClickException(f"cannot read {path}: {error.strerror}") from error
     except ValueError as error:

@@ -9,7 +9,6 @@ import os
 import sys
 import threading
 from contextlib import suppress
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -22,9 +21,11 @@ from corral.cli.shell.output import Output
 from corral.cli.shell.registry import COMMANDS
 from corral.cli.shell.shell import Connecting, Shell
 from corral.system import timeouts
+from corral.system.input_files import FILE_BYTES_MAX, TooLargeError, read_line
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+    from pathlib import Path
     from ssl import SSLContext
 
     from corral.client.security import KerberosLogin, Login
@@ -184,13 +185,20 @@ async def _next_line() -> str:
     loop = asyncio.get_running_loop()
     arrival: asyncio.Future[str] = loop.create_future()
 
-    def arrive(line: str) -> None:
-        if not arrival.done():
+    def arrive(line: str | CommandError) -> None:
+        if arrival.done():
+            return
+        if isinstance(line, CommandError):
+            arrival.set_exception(line)
+        else:
             arrival.set_result(line)
 
     def read() -> None:
+        line: str | CommandError
         try:
-            line = sys.stdin.readline()
+            line = read_line(sys.stdin, FILE_BYTES_MAX)
+        except TooLargeError as error:
+            line = CommandError(f"standard input: {error}")
         except OSError as error:
             click.echo(f"standard input: {error}", err=True)
             line = ""

@@ -13,6 +13,7 @@ from corral.cli.options import json_option
 from corral.cli.output import print_rows, write_line
 from corral.cli.timeline.options import with_data
 from corral.cli.timeline.serve import spark_option
+from corral.system.input_files import read_stream
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -44,7 +45,7 @@ def query(
         raise click.UsageError("--spreadsheet needs --csv")
     if not home.is_dir():
         raise click.ClickException(f"there are no datasources: {home} does not exist")
-    text = sys.stdin.read() if sql == "-" else sql
+    text = _read_statement() if sql == "-" else sql
     context: dict[str, Any] = {"sqlTimeZone": time_zone}
     with open_database(home, spark) as database:
         statement = prepare(database, text, now_ms=Clock().wall_ms(), context=context, shows_estimates=True)
@@ -62,3 +63,12 @@ def query(
             for piece in (writer.begin(), *map(writer.write, pieces)):
                 if piece:
                     write_line(piece.removesuffix("\n"))
+
+
+def _read_statement() -> str:
+    try:
+        return read_stream(sys.stdin.buffer, name="standard input").decode(sys.stdin.encoding).removeprefix("\ufeff")
+    except OSError as error:
+        raise click.ClickException(str(error)) from None
+    except UnicodeError:
+        raise click.ClickException(f"the statement on standard input is not in {sys.stdin.encoding}") from None

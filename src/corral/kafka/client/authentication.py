@@ -20,6 +20,7 @@ from corral.sasl.oauthbearer import OAuthBearerClient
 from corral.sasl.scram import HASHES
 from corral.system import timeouts
 from corral.system.http.client import basic_authorization, fetch
+from corral.system.input_files import read_input_text
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.redaction import redact_url
 from corral.system.tls.contexts import client_context
@@ -129,7 +130,7 @@ class BearerAuthenticator:
                 claims = {"sub": self.user, "iat": now_ms // 1000, "exp": now_ms // 1000 + _UNSECURED_LIFETIME_S}
                 token = f"{_encode({'alg': 'none'})}.{_encode(claims)}."
             elif urlsplit(url).scheme == "file":
-                token = Path(unquote(urlsplit(url).path)).read_text("ascii").strip()
+                token = read_input_text(Path(unquote(urlsplit(url).path)), "ascii").strip()
             else:
                 token = self._request_token(url, now_ms // 1000)
             expires_s = int(_decode(token)["exp"])

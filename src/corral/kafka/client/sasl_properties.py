@@ -12,6 +12,7 @@ from corral.kafka.client.tls_properties import read_pem
 from corral.kafka.client.token_grants import read_assertion, read_metadata_url
 from corral.sasl.jaas import JaasError, parse_jaas_file, parse_jaas_setting
 from corral.sasl.scram import HASHES
+from corral.system.input_files import read_input
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.sources import entries_of_flags
 from corral.system.settings.text_files import text_of
@@ -69,7 +70,7 @@ def _login_options(setting: str, environment: Mapping[str, str]) -> dict[str, st
         if setting:
             return dict(parse_jaas_setting(setting).options)
         if _JAAS_FILE in flags:
-            modules = parse_jaas_file(text_of(Path(flags[_JAAS_FILE]).read_bytes()), flags).get("KafkaClient")
+            modules = parse_jaas_file(text_of(read_input(Path(flags[_JAAS_FILE]))), flags).get("KafkaClient")
             return dict(modules[0].options) if modules else {}
     except (JaasError, ValueError, OSError) as error:
         raise ConfigError(f"{_JAAS if setting else flags[_JAAS_FILE]} cannot be read: {error}", _JAAS) from None

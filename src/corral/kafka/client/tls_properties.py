@@ -6,6 +6,7 @@ import ssl
 from dataclasses import dataclass
 from pathlib import Path
 
+from corral.system.input_files import read_input_text
 from corral.system.settings.errors import ConfigError
 from corral.system.tls.contexts import PROTOCOLS, Contexts, TlsSettings
 from corral.system.tls.key_stores import StoreFile
@@ -124,7 +125,7 @@ def read_pem(unread: dict[str, str], name: str, java_key: str = "") -> str:
     try:
         files = sorted(filter(Path.is_file, path.iterdir())) if path.is_dir() else [path]
         # Even an empty file must not fall back to the CAs of this machine.
-        return "\n".join(file.read_text("iso-8859-1") for file in files) + "\n"
+        return "\n".join(read_input_text(file, "iso-8859-1") for file in files) + "\n"
     except OSError as error:
         raise ConfigError(f"{name}.location={location}: {error.strerror}", f"{name}.location") from None
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import json
 import uuid
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from corral.system.documents import parse_json
+from corral.system.input_files import read_input, read_input_text
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -59,13 +60,13 @@ def read_metadata_url(unread: dict[str, str], url: str | None, config: str) -> s
 def make_assertion(settings: Mapping[str, str], now_s: int) -> str:
     """An assertion from the result of :func:`read_assertion`. Raises OSError, ValueError, TypeError."""
     if "file" in settings:
-        return Path(settings["file"]).read_text("ascii").strip()
+        return read_input_text(Path(settings["file"]), "ascii").strip()
     # Imported here because they take long to load.
     import jwt
     from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
     template_file = settings.get("jwt.template.file") or settings.get("template.file")
-    template = dict(json.loads(Path(template_file).read_bytes())) if template_file else {}
+    template = dict(parse_json(read_input(Path(template_file)))) if template_file else {}
     claims = {
         **template.get("payload", {}),
         **{name: settings[f"claim.{name}"] for name in _CLAIMS if f"claim.{name}" in settings},
@@ -75,7 +76,7 @@ def make_assertion(settings: Mapping[str, str], now_s: int) -> str:
     }
     if settings.get("claim.jti.include", "").lower() in ("true", "1"):
         claims["jti"] = str(uuid.uuid4())
-    pem = settings.get("private.key.pem", "").encode() or Path(settings["private.key.file"]).read_bytes()
+    pem = settings.get("private.key.pem", "").encode() or read_input(Path(settings["private.key.file"]))
     key: Any = load_pem_private_key(pem, settings.get("private.key.passphrase", "").encode() or None)
     algorithm = settings.get("algorithm", "RS256").upper()
     try:

@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import logging
-import ssl
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from corral.system import timeouts
 from corral.system.backoff import Backoff
+from corral.system.documents import parse_json
 from corral.system.http.client import fetch
+from corral.system.input_files import read_input
 from corral.system.settings.redaction import redact_url
 
 if TYPE_CHECKING:
+    import ssl
     from collections.abc import Sequence
 
     import jwt
@@ -96,12 +97,12 @@ class TokenKeys:
 
         file = self._settings.keys_file
         if file is not None:
-            data = file.read_bytes()
+            data = read_input(file)
         else:
             data = fetch(
                 self._url, timeout_s=timeouts.request_s(), max_bytes=_ANSWER_BYTES_MAX, context=self._context
             ).successful_body()
-        found = json.loads(data)
+        found = parse_json(data)
         if not isinstance(found, dict) or not isinstance(found.get("keys"), list):
             raise ValueError("there are no keys")  # noqa: TRY004 - callers expect one kind of error
         keys = []

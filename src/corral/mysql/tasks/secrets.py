@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cryptography.fernet import Fernet, InvalidToken
 
+from corral.system.input_files import read_input
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.redaction import REDACTED, redact_url
 
@@ -39,7 +40,7 @@ class Vault:
             if not path.exists():
                 path.touch(mode=0o600, exist_ok=False)
                 path.write_bytes(Fernet.generate_key() + b"\n")
-            return cls(path.read_bytes())
+            return cls(read_input(path))
         except OSError as error:
             raise ConfigError(f"the key file {path} cannot be used: {error.strerror}") from None
 

@@ -26,6 +26,7 @@ from corral.ops.cluster.ports import choose_ports
 from corral.ops.cluster.remote_files import RemoteFile, write_remotely
 from corral.ops.errors import OpsError
 from corral.ops.processes.broker_arguments import BrokerArguments
+from corral.system.input_files import read_input, read_input_text
 from corral.system.net.address import Address, parse_address
 from corral.system.settings.text_files import text_of
 
@@ -123,7 +124,7 @@ class BrokerList:
         if key_store is not None:
             if template.key_store is None:
                 raise OpsError(f"--key-store has no effect: {model.configuration} names no key store beside it")
-            pem = files[template.key_store] = key_store.read_text("latin-1")
+            pem = files[template.key_store] = read_input_text(key_store, "latin-1")
             if "PRIVATE KEY-----" not in pem or "CERTIFICATE-----" not in pem:
                 raise OpsError(f"{key_store} must have both a private key and its certificate, in PEM")
         elif template.key_store is not None and not neighbors:
@@ -158,7 +159,7 @@ class BrokerList:
         return text
 
     def _read_list(self) -> str:
-        return text_of(self._target.read_bytes())
+        return text_of(read_input(self._target))
 
     def _write_list(self, lines: Iterable[str]) -> None:
         path = self._target.resolve()

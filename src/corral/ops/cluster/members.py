@@ -17,6 +17,7 @@ from corral.ops.processes.programs import program_of
 from corral.ops.processes.server_arguments import ServerArguments
 from corral.ops.processes.server_status import ServerStatus
 from corral.system.child_python import python_command
+from corral.system.input_files import read_input
 from corral.system.settings.text_files import text_of
 
 if TYPE_CHECKING:
@@ -215,7 +216,7 @@ def read_hosts(path: Path) -> list[tuple[str, str]]:
     if is_broker_file(path) or is_server_file(path):
         raise OpsError(f"{path} is a configuration, not a list of hosts")
     try:
-        lines = text_of(path.read_bytes()).splitlines()
+        lines = text_of(read_input(path)).splitlines()
     except OSError as error:
         raise OpsError(f"cannot read {path}: {error.strerror}") from error
     except ValueError as error:

@@ -15,6 +15,7 @@ from corral.kafka.server.config.listener_keys import prefix_of
 from corral.ops.container.variables import is_yes
 from corral.ops.container.volumes import path_of
 from corral.ops.errors import OpsError
+from corral.system.input_files import read_input_text
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -122,7 +123,7 @@ def _take_variables(settings: BrokerSettings) -> dict[str, str]:
 
 def _read(path: Path, variable: str) -> str:
     try:
-        return path.read_text()
+        return read_input_text(path)
     except OSError as error:
         # The path is not shown, because the user may have given the secret in its place.
         raise OpsError(f"a file for {variable} cannot be read: {error.strerror}") from None

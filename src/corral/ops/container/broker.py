@@ -16,6 +16,7 @@ from corral.ops.container.volumes import BROKER_DATA, check_writable, choose_dir
 from corral.ops.errors import OpsError
 from corral.ops.processes.broker_arguments import ONE_BROKER, BrokerArguments
 from corral.system.errors import StorageError
+from corral.system.input_files import read_input_text
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -164,7 +165,7 @@ def _follow_store_file(settings: BrokerSettings, name: str) -> None:
         key, value = f"{prefix}.location", str(path)
     else:
         try:
-            key, value = f"{prefix}.password", path.read_text().strip()
+            key, value = f"{prefix}.password", read_input_text(path).strip()
         except OSError as error:
             # The value is not shown, because the user may have given the password itself.
             raise OpsError(f"{name} does not name a file in {_SECRETS} that can be read: {error.strerror}") from None

@@ -13,6 +13,7 @@ from corral.ops.errors import OpsError
 from corral.ops.processes.file_kinds import is_broker_file
 from corral.ops.processes.server_status import ask_status
 from corral.system import timeouts
+from corral.system.input_files import read_input_text
 from corral.system.net.address import Address, parse_address
 from corral.system.settings.errors import ConfigError
 
@@ -74,7 +75,8 @@ def _examine_coordination(address: str, client_configuration: Path) -> Iterable[
 
 def _examine_as_client(address: str, properties: Path) -> Iterable[Finding]:
     # --command-config also takes the file of a ZooKeeper client.
-    if "client.secure" in properties.read_text("latin-1") or "java.security.auth" in properties.read_text("latin-1"):
+    text = read_input_text(properties, "latin-1")
+    if "client.secure" in text or "java.security.auth" in text:
         return _examine_coordination(address, properties)
     from corral.kafka.client.properties import read_client_properties
     from corral.ops.doctor.brokers import check_cluster

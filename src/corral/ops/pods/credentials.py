@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.ops.container.volumes import path_of
 from corral.ops.errors import OpsError
+from corral.system.input_files import read_input_text
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -86,7 +87,7 @@ class Credentials:
 
 def _read(path: Path) -> str:
     try:
-        value = path.read_text("latin-1").rstrip("\r\n")
+        value = read_input_text(path, "latin-1").rstrip("\r\n")
     except OSError as error:
         raise OpsError(f"the Secret at {path.parent} needs the key {path.name}: {error.strerror}") from None
     # Properties, JAAS files and SASL would each read such characters differently.

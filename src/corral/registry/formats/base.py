@@ -10,6 +10,7 @@ from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, NoReturn, Self, TypeVar
 
 from corral.schemas.kinds import SchemaError
+from corral.system.documents import parse_json
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -103,21 +104,17 @@ class Comparison(ABC, Generic[N]):
 
 def load_json(text: str | bytes) -> Any:
     """Strict JSON of limited depth. Raises ValueError."""
-    try:
-        document = json.loads(text, parse_constant=_refuse_number, parse_float=_finite)
-    except RecursionError:
-        raise ValueError(f"it is nested deeper than {NESTING_MAX} levels") from None
+    document = parse_json(text, nesting_max=NESTING_MAX, parse_constant=_refuse_number, parse_float=_finite)
     level = [document]
-    for _ in range(NESTING_MAX + 1):
+    while level:
         inner: list[Any] = []
         for node in level:
             if isinstance(node, dict | list):
                 inner += [*node, *node.values()] if isinstance(node, dict) else node
             elif isinstance(node, str) and _SURROGATE.search(node):
                 raise ValueError("it has half of a surrogate pair")
-        if not (level := inner):
-            return document
-    raise ValueError(f"it is nested deeper than {NESTING_MAX} levels")
+        level = inner
+    return document
 
 
 def dump_json(document: object, *, sort: bool = False) -> str:

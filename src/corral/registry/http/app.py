@@ -1,4 +1,4 @@
-"""The API as an ASGI application: authentication, limits on the body, probes and metrics."""
+"""The API as an ASGI application: authentication, the body, probes and metrics."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 
-from starlette.requests import ClientDisconnect, Request
+from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
 from corral.registry.errors import Code, RegistryError
@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 
 _MEDIA_TYPE: Final = "application/vnd.schemaregistry.v1+json"
 _JSON_TYPES: Final = (_MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json")
-_BODY_BYTES_MAX: Final = 4 << 20
+BODY_BYTES_MAX: Final = 4 << 20
 _BODY_S: Final = 60.0
 _TURN_BYTES: Final = 64 << 10
 """As much JSON as the event loop reads or writes in one turn."""
@@ -57,13 +57,14 @@ class App:
         try:
             response = self._probe(scope["path"]) if scope["path"] in PROBE_PATHS else await self._respond(request)
         except RegistryError as error:
-            headers = {"www-authenticate": 'Basic realm="schema-registry"'} if error.code is Code.UNAUTHORIZED else {}
-            content = _encode({"error_code": error.code, "message": str(error)})
-            response = Response(content, error.status, headers, _MEDIA_TYPE)
-        except ClientDisconnect:
-            return
+            response = _describe(error)
         self._responses[response.status_code] += 1
         await response(scope, receive, send)
+
+    def refuse(self, status: int, reason: str) -> Response:
+        """The response to a body that the web server refuses."""
+        self._responses[int(status)] += 1
+        return _describe(RegistryError(Code(status), reason))
 
     async def _respond(self, request: Request) -> Response:
         name, role = await self._authenticate(request)
@@ -108,18 +109,18 @@ class App:
         yield Metric("corral_registry_responses_total", COUNTER, samples, "Responses by HTTP status.")
 
 
+def _describe(error: RegistryError) -> Response:
+    headers = {"www-authenticate": 'Basic realm="schema-registry"'} if error.code is Code.UNAUTHORIZED else {}
+    return Response(_encode({"error_code": error.code, "message": str(error)}), error.status, headers, _MEDIA_TYPE)
+
+
 async def _read_body(request: Request) -> dict[str, Any]:
     media_type = request.headers.get("content-type", "").partition(";")[0].strip().lower()
     if media_type not in (*_JSON_TYPES, "application/octet-stream", ""):
         raise RegistryError(Code.WRONG_MEDIA_TYPE, f"HTTP 415 Unsupported Media Type: use {_MEDIA_TYPE}")
-    content = bytearray()
     try:
         async with asyncio.timeout(_BODY_S):
-            async for chunk in request.stream():
-                content += chunk
-                if len(content) > _BODY_BYTES_MAX:
-                    raise RegistryError(Code.BODY_TOO_LARGE, f"The body has more than {_BODY_BYTES_MAX} bytes")
-        text = bytes(content) or b"{}"
+            text = await request.body() or b"{}"
         body = load_json(text) if len(text) <= _TURN_BYTES else await asyncio.to_thread(load_json, text)
     except TimeoutError:
         raise RegistryError(Code.BAD_REQUEST, f"The body has not arrived within {_BODY_S:g} s") from None

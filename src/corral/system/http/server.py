@@ -13,6 +13,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 import h11
 
+from corral.system.http.bodies import BODY_BYTES_MAX, LINGER_S, declared_bytes, too_large
 from corral.system.http.guard import HostPolicy, HttpGuard
 from corral.system.net.listeners import close_listeners, listen
 
@@ -30,7 +31,6 @@ BINARY: Final = "application/octet-stream"
 
 _CONNECTIONS_MAX: Final = 100
 _READ_BYTES: Final = 64 << 10
-BODY_BYTES_MAX: Final = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,6 +144,11 @@ class HttpServer:
             await asyncio.wait(self._connections)
 
 
+def _check_length(body_bytes: int, limit_bytes: int) -> None:
+    if body_bytes > limit_bytes:
+        raise h11.RemoteProtocolError(too_large(limit_bytes), error_status_hint=HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
+
+
 class _Connection:
     """One client."""
 
@@ -173,7 +178,7 @@ class _Connection:
         except (OSError, TimeoutError):
             log.debug("a client of the admin port is gone")
         except h11.RemoteProtocolError as error:
-            await self._refuse(error.error_status_hint)
+            await self._refuse(error)
         finally:
             self._writer.close()
 
@@ -189,8 +194,6 @@ class _Connection:
         if not isinstance(head, h11.Request):
             return None
         headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in head.headers}
-        if self._http.they_are_waiting_for_100_continue:
-            await self._send(h11.InformationalResponse(status_code=HTTPStatus.CONTINUE, headers=[]))
         try:
             target = urlsplit(head.target.decode("latin-1"))
         except ValueError:
@@ -210,13 +213,16 @@ class _Connection:
             secured is not None,
         )
         limit = self._body_limit(request)
+        if limit:
+            _check_length(declared_bytes(headers), limit)
+        if self._http.they_are_waiting_for_100_continue:
+            await self._send(h11.InformationalResponse(status_code=HTTPStatus.CONTINUE, headers=[]))
         body = bytearray()
         while isinstance(event := await self._next_event(), h11.Data):
             if not limit:
                 continue
             body += event.data
-            if len(body) > limit:
-                raise h11.RemoteProtocolError("too long", error_status_hint=HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
+            _check_length(len(body), limit)
         return replace(request, body=bytes(body)) if body else request
 
     async def _answer(self, request: HttpRequest) -> None:
@@ -242,13 +248,22 @@ class _Connection:
                     await self._send(h11.Data(data=piece))
         await self._send(h11.EndOfMessage())
 
-    async def _refuse(self, status: int) -> None:
-        """The client does not speak HTTP."""
+    async def _refuse(self, error: h11.RemoteProtocolError) -> None:
+        """Respond to a request that is not valid HTTP, or too large."""
+        status = error.error_status_hint
+        is_too_large = status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE
+        text = f"{error}\n".encode() if is_too_large else b""
+        headers = [("content-type", TEXT), ("content-length", str(len(text))), ("connection", "close")]
         if self._http.our_state in (h11.IDLE, h11.SEND_RESPONSE):
             try:
-                await self._send(h11.Response(status_code=status, headers=[("content-length", "0")]))
+                await self._send(h11.Response(status_code=status, headers=headers))
+                await self._send(h11.Data(data=text))
                 await self._send(h11.EndOfMessage())
-            except OSError:
+                async with asyncio.timeout(LINGER_S):
+                    while is_too_large and await self._reader.read(_READ_BYTES):
+                        pass
+            except (OSError, h11.LocalProtocolError):
+                # The response to HEAD cannot have the text.
                 log.debug("a client of the admin port is gone")
 
     async def _send(self, event: h11.Event) -> None:

@@ -15,6 +15,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from corral.system.input_files import read_input
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.text_files import file_state, text_of
 
@@ -70,7 +71,7 @@ def make_user(name: str, role: Role, password: str) -> User:
 def read_users(path: Path) -> dict[str, User]:
     """All users of a file, by name. Raises ConfigError."""
     try:
-        text = text_of(path.read_bytes())
+        text = text_of(read_input(path))
     except OSError as error:
         raise ConfigError(f"{path} cannot be read: {error.strerror}") from None
     except ValueError as error:

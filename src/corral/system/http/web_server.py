@@ -13,16 +13,19 @@ from starlette.datastructures import Headers
 from starlette.responses import JSONResponse
 
 from corral.system.host import Machine
+from corral.system.http.bodies import BODY_BYTES_MAX, LimitedRequest
 from corral.system.http.guard import HostPolicy, HttpGuard
+from corral.system.input_files import read_input
 from corral.system.net.listeners import listen, stop_accepting
 from corral.system.polling import poll_until
 from corral.system.settings.errors import ConfigError
 
 if TYPE_CHECKING:
     import socket
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
+    from starlette.responses import Response
     from starlette.types import ASGIApp, Receive, Scope, Send
 
 
@@ -43,10 +46,16 @@ class _Server(uvicorn.Server):
         await super().shutdown(sockets)
 
 
+def _refuse(status: HTTPStatus, reason: str) -> Response:
+    # Druid's clients show errorMessage.
+    return JSONResponse({"error": reason, "errorMessage": reason}, status)
+
+
 class WebServer:
     """HTTP, or HTTPS with a certificate and its key in PEM files.
 
     The application gets only requests that :class:`HttpGuard` lets pass, with ``request.state.is_local`` set.
+    It gets no body above the limit: see :class:`LimitedRequest`.
     """
 
     def __init__(
@@ -56,8 +65,14 @@ class WebServer:
         key: Path | None = None,
         policy: HostPolicy | None = None,
         context: ssl.SSLContext | None = None,
+        *,
+        body_bytes_max: int = BODY_BYTES_MAX,
+        refuse: Callable[[HTTPStatus, str], Response] = _refuse,
     ) -> None:
-        """``context`` takes the place of the two files."""
+        """``context`` takes the place of the two files. ``refuse`` makes the response to a body that is refused."""
+        self._files = [file for file in (certificate, key) if file is not None]
+        self._body_bytes_max = body_bytes_max
+        self._refuse = refuse
         self._context = context
         self._app = app
         self._policy = policy or HostPolicy()
@@ -70,6 +85,8 @@ class WebServer:
                 # The guard needs the address of the real peer, which a header must not replace.
                 proxy_headers=False,
                 loop="none",
+                # The other parser, which uvicorn prefers if it is installed, has no limit on headers.
+                http="h11",
                 lifespan="off",
                 ws="none",
                 log_config=None,
@@ -87,15 +104,18 @@ class WebServer:
         headers, peer = Headers(scope=scope), (scope["client"] or ("",))[0]
         reason = self._guard.refusal(scope["method"], scope["path"], headers, peer)
         if reason is not None:
-            # Druid's clients show errorMessage.
-            await JSONResponse({"error": reason, "errorMessage": reason}, HTTPStatus.FORBIDDEN)(scope, receive, send)
+            await _refuse(HTTPStatus.FORBIDDEN, reason)(scope, receive, send)
             return
         scope.setdefault("state", {})["is_local"] = self._guard.is_local(headers, peer, scope["http_version"])
-        await self._app(scope, receive, send)
+        await LimitedRequest(scope, headers, receive, self._body_bytes_max).serve(self._app, send, self._refuse)
 
     async def start(self, address: str, port: int) -> None:
         """Return once clients can connect. Port 0 is any free one. Raises OSError, ConfigError."""
         try:
+            for file in self._files:
+                # OpenSSL would search all of a wrong file. It reads again, so a pipe is left to it.
+                if file.is_file():
+                    read_input(file)
             self._server.config.load()
         except (ssl.SSLError, OSError) as error:
             raise ConfigError(f"the certificate or its key cannot be used: {error}") from None

@@ -55,16 +55,17 @@ class LogicalLine(NamedTuple):
 
 def parse(text: str) -> Iterator[LogicalLine]:
     """All lines of a file, in order. Their sources together are the whole file."""
-    lines = iter(_LINE.findall(text))
+    lines = (line[0] for line in _LINE.finditer(text))
     for source in lines:
         content = _stripped(source)
         if content.startswith(("#", "!")):
             content = ""
+        sources, contents = [source], []
         while _continues(content):
-            following = next(lines, "")
-            source += following
-            content = content[:-1] + _stripped(following)
-        yield LogicalLine(source, content)
+            contents.append(content[:-1])
+            sources.append(next(lines, ""))
+            content = _stripped(sources[-1])
+        yield LogicalLine("".join(sources), "".join([*contents, content]))
 
 
 def settings(text: str) -> dict[str, str]:

@@ -15,6 +15,7 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
 
+from corral.system.input_files import read_input
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.properties import InvalidEscapeError, settings
 from corral.system.settings.redaction import is_secret
@@ -107,7 +108,7 @@ def _read(path: Path) -> str:
     # A pipe or a device could block the reader for ever.
     if not path.is_file():
         raise LookupError(f"{path} is not a file")
-    return path.read_bytes().decode("utf-8")
+    return read_input(path).decode("utf-8")
 
 
 _CLASSES: Final[Mapping[str, tuple[type[_Environment | _PropertiesFile | _Directory], str]]] = {

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from corral.system.input_files import read_input
 from corral.system.settings.doubts import comment_hint
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.properties import InvalidEscapeError, parse
@@ -19,6 +20,9 @@ PREFIX: Final = "zookeeper."
 
 PROPERTY_MARK: Final = "-D"
 """Among the settings of a server, the key of a Java system property is this followed by its name."""
+
+LINES_MAX: Final = 50_000
+"""Of a properties file. One with all public CAs in a value has 4,000."""
 
 FLAG_VARIABLES: Final = ("SERVER_JVMFLAGS", "JVMFLAGS")
 """The variables from which zkServer.sh takes options for the JVM. The last value of an option wins."""
@@ -71,11 +75,13 @@ def entries_of_file(path: Path) -> Iterator[Entry]:
         ConfigError: the file cannot be read, or has an invalid escape.
     """
     try:
-        content = text_bytes(path.read_bytes()).decode("iso-8859-1")
+        content = text_bytes(read_input(path)).decode("iso-8859-1")
     except OSError as error:
         raise ConfigError(f"cannot read {path}: {error.strerror}") from error
     except ValueError as error:
         raise ConfigError(f"cannot read {path}: {error}") from error
+    if count_lines(content) > LINES_MAX:
+        raise ConfigError(f"cannot read {path}: it has more than {LINES_MAX:,} lines")
     line = 1
     try:
         for each in parse(content):

@@ -11,10 +11,13 @@ import re
 import ssl
 import struct
 from dataclasses import dataclass, field, replace
-from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from corral.system.input_files import read_input, read_input_text
 from corral.system.settings.errors import ConfigError
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 _SUFFIXES: Final = {".pem": "PEM", ".p12": "PKCS12", ".jks": "JKS"}
 _CERTIFICATE: Final = re.compile(rb"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
@@ -139,8 +142,8 @@ def _open(store: StoreFile) -> tuple[bytes, str, str]:
     password = store.password
     try:
         if store.password_file is not None:
-            password = store.password_file.read_text("utf-8").removesuffix("\n").removesuffix("\r")
-        content = store.path.read_bytes()
+            password = read_input_text(store.password_file, "utf-8").removesuffix("\n").removesuffix("\r")
+        content = read_input(store.path)
     except OSError as error:
         raise store.error(f"cannot read {error.filename}: {error.strerror}") from None
     except UnicodeDecodeError:

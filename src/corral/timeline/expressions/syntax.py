@@ -37,13 +37,16 @@ class Call:
 
 Node = Name | Constant | Call
 
+TOKENS_MAX: Final = 500_000
+"""Of a statement or an expression: enough for a list of 200,000 values."""
+_QUOTED_MAX: Final = 1000
 _TOKEN: Final = re.compile(
     r"""\s*(?:
     (?P<double>\d+\.\d*(?:[eE][+-]?\d+)?|\d+[eE][+-]?\d+|(?:NaN|Infinity)\b)
     |(?P<long>\d+)
     |(?P<array>(?:ARRAY)?<(?:[A-Z]+)>(?=\s*\[))
-    |(?P<name>[_$a-zA-Z][_$a-zA-Z0-9]*(?:\.[_$a-zA-Z0-9]+)*|"(?:[^"\\]|\\.)*")
-    |(?P<text>'(?:[^'\\]|\\.)*')
+    |(?P<name>[_$a-zA-Z][_$a-zA-Z0-9]*(?:\.[_$a-zA-Z0-9]+)*|"(?:[^"\\]++|\\.)*+")
+    |(?P<text>'(?:[^'\\]++|\\.)*+')
     |(?P<sign>->|<=|>=|==|!=|&&|\|\||[-+*/%^<>!(),\[\]])
     |(?P<end>$)
     )""",
@@ -71,14 +74,18 @@ class _Parser:
         self._place = place
         self._position = 0
         self._depth = 0
+        self._tokens = 0
         self._advance()
 
     def error(self, problem: str) -> SpecificationError:
-        where = f"at character {self._start + 1} of {self._text!r}"
+        where = f"at character {self._start + 1} of {self._text[:_QUOTED_MAX]!r}"
         return SpecificationError(self._place, f"{problem}, {where}")
 
     def _advance(self) -> None:
         self._start = self._position
+        self._tokens += 1
+        if self._tokens > TOKENS_MAX:
+            raise self.error(f"the expression has more than {TOKENS_MAX:,} tokens")
         found = _TOKEN.match(self._text, self._position)
         if found is None or found.lastgroup is None:
             raise self.error("this cannot be read")

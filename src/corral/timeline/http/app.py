@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping, Sequence
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
@@ -22,6 +21,8 @@ from corral.timeline.http.submissions import SubmissionRoutes
 from corral.timeline.http.supervisors import SupervisorRoutes
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
     from starlette.requests import Request
     from starlette.types import ASGIApp, Receive, Scope, Send
 
@@ -61,11 +62,17 @@ def make_app(
         exception_handlers={
             TimelineError: _refuse,
             StorageError: _refuse,
+            RecursionError: _refuse,
             HTTPException: _refuse_http,
             Exception: _refuse,
         },
     )
     return _SamePath(Authorization(app, users, is_private=is_private))
+
+
+def refuse_body(status: HTTPStatus, reason: str) -> JSONResponse:
+    """The response to a body that the web server refuses."""
+    return JSONResponse(describe(ApiError(status, reason, "Resource limit exceeded"))[1], status)
 
 
 async def _refuse(_request: Request, error: Exception) -> JSONResponse:

@@ -64,6 +64,8 @@ _KINDS: Final[tuple[tuple[type[Exception], HTTPStatus, str], ...]] = (
 
 def describe(error: Exception) -> tuple[HTTPStatus, dict[str, Any]]:
     """The status and the body of the answer to a request that failed."""
+    if isinstance(error, RecursionError):
+        error = QueryError("the request has too many levels")
     if isinstance(error, ApiError):
         status, name = error.status, error.error
     else:

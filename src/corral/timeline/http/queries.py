@@ -6,7 +6,6 @@ import asyncio
 import json
 import logging
 import uuid
-from collections.abc import Iterator, Sequence
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote_plus
@@ -14,6 +13,7 @@ from urllib.parse import unquote_plus
 from starlette.responses import Response
 from starlette.routing import Route
 
+from corral.system.documents import VALUES_MAX, LimitError, parse_json
 from corral.system.polling import loop_backoff
 from corral.timeline import native_queries
 from corral.timeline.http.errors import ApiError
@@ -23,6 +23,8 @@ from corral.timeline.sql.parameters import read_parameters
 from corral.timeline.sql.statement import prepare, run
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
     from starlette.requests import Request
 
     from corral.system.clock import Clock
@@ -149,6 +151,8 @@ async def _read_sql(request: Request) -> dict[str, Any]:
     kind = request.headers.get("content-type", "application/json").partition(";")[0].strip().lower()
     if kind in {"text/plain", "application/x-www-form-urlencoded"}:
         text = (await request.body()).decode(errors="replace")
+        if kind != "text/plain" and text.count("%") > VALUES_MAX:
+            raise ApiError(HTTPStatus.BAD_REQUEST, f"the form has more than {VALUES_MAX:,} escapes; send JSON")
         return {"query": unquote_plus(text) if kind != "text/plain" else text}
     given = await read_json(request)
     if not isinstance(given.get("query"), str):
@@ -159,7 +163,9 @@ async def _read_sql(request: Request) -> dict[str, Any]:
 async def read_json(request: Request) -> dict[str, Any]:
     """The body of a request, which must be an object. Raises ApiError."""
     try:
-        given = json.loads(await request.body())
+        given = parse_json(await request.body())
+    except LimitError as error:
+        raise ApiError(HTTPStatus.BAD_REQUEST, f"the request is refused: {error}", "Json parse failed") from None
     except ValueError as error:
         raise ApiError(HTTPStatus.BAD_REQUEST, f"the request is not JSON: {error}", "Json parse failed") from None
     if not isinstance(given, dict):

@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING, Self
 from corral.system.http.guard import HostPolicy
 from corral.system.http.users import UsersFile
 from corral.system.http.web_server import WebServer
+from corral.system.input_files import FILE_BYTES_MAX
 from corral.system.net.address import Address
 from corral.system.net.urls import is_loopback
 from corral.system.program import run_on_fast_loop
 from corral.timeline.database import MEMORY_LIMIT, TIME_LIMIT_S
-from corral.timeline.http.app import make_app
+from corral.timeline.http.app import make_app, refuse_body
 from corral.timeline.http.authorization import OPEN_PATHS
 from corral.timeline.http.execution import Execution
 from corral.timeline.spark.opening import open_database
@@ -65,7 +66,8 @@ class TimelineServer:
             supervisors=supervisors,
             is_private=is_loopback(address),
         )
-        self._server = WebServer(app, certificate, key, HostPolicy(frozenset(hosts), "--hostname", OPEN_PATHS))
+        policy = HostPolicy(frozenset(hosts), "--hostname", OPEN_PATHS)
+        self._server = WebServer(app, certificate, key, policy, body_bytes_max=FILE_BYTES_MAX, refuse=refuse_body)
         self._thread = threading.Thread(target=self._run, name="timeline-server", daemon=True)
         self._listening = threading.Event()
         self._failure: Exception | None = None

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import json
-import tomllib
 from typing import TYPE_CHECKING, Any
 
 import yaml
 
+from corral.system.documents import parse_json, parse_toml, parse_yaml
+from corral.system.input_files import read_input
 from corral.system.settings.text_files import text_of
 from corral.timeline.errors import SpecificationError, TimelineError
 from corral.timeline.specification.druid import is_druid, read_druid
@@ -22,17 +22,17 @@ if TYPE_CHECKING:
 def read_file(path: Path) -> Specification:
     """The specification in a file; its name ends with .json, .toml, .yaml or .yml. Raises TimelineError."""
     try:
-        text = text_of(path.read_bytes())
+        text = text_of(read_input(path))
         if not text.strip():
             raise TimelineError(f"{path} is empty")
         kind = path.suffix.lower()
         given: Any
         if kind == ".toml":
-            given = tomllib.loads(text)
+            given = parse_toml(text)
         elif kind in (".yaml", ".yml"):
-            given = yaml.safe_load(text)
+            given = parse_yaml(text)
         else:
-            given = json.loads(text)
+            given = parse_json(text)
     except OSError as error:
         raise TimelineError(f"cannot read {path}: {error.strerror}") from error
     except yaml.MarkedYAMLError as error:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from corral.system.input_files import read_input_text
 from corral.system.settings.redaction import redact_tree
 from corral.timeline.columns import TIME, Column, ColumnType
 from corral.timeline.errors import SpecificationError
@@ -17,6 +17,7 @@ from corral.timeline.specification.model import Envelope, Format, Function, Meas
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
+    from pathlib import Path
 
     from corral.timeline.specification import model
 
@@ -328,7 +329,7 @@ def _read_format(whole: Fields, folder: Path) -> Format:
         else:
             file = folder / given.take("schema", str)
             try:
-                options["text"] = file.read_text("utf-8")
+                options["text"] = read_input_text(file, "utf-8")
             except (OSError, ValueError) as error:
                 raise SpecificationError(given.at("schema"), f"cannot read {file}: {error}") from None
             options["folder"] = str(file.parent)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any, ClassVar, Final
+import re
+from itertools import islice
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from sqlglot import exp
 from sqlglot.dialects.druid import Druid
@@ -11,8 +12,12 @@ from sqlglot.errors import ParseError, SqlglotError
 from sqlglot.parser import IsPredicatePrecedence
 from sqlglot.tokenizer_core import TokenType
 
+from corral.timeline.expressions.syntax import TOKENS_MAX
 from corral.timeline.sql.errors import PlanError, SqlSyntaxError
 from corral.timeline.sql.parameters import Parameter, as_literal
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 _DruidParser: Final = Druid.Parser
 _SPECIAL_SYNTAX: Final = (
@@ -60,10 +65,14 @@ class _Dialect(Druid):
 
 
 _DIALECT: Final = _Dialect()
+_TOKEN: Final = re.compile(r"""'[^']*+'?|"[^"]*+"?|--[^\n]*+|/\*(?s:.*?)(?:\*/|\Z)|\w++|\S""")
+"""Close enough to the parser's tokens to count them before they take memory."""
 
 
 def parse(sql: str) -> list[exp.Expr]:
     """The statements in a text. Raises SqlSyntaxError."""
+    if len(sql) > TOKENS_MAX and next(islice(_TOKEN.finditer(sql), TOKENS_MAX, None), None):
+        raise SqlSyntaxError(f"the statement has more than {TOKENS_MAX:,} tokens")
     try:
         return [statement for statement in _DIALECT.parse(sql) if statement is not None]
     except ParseError as error:

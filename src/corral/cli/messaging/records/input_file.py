@@ -6,14 +6,21 @@ import codecs
 import csv
 import io
 import json
+from functools import partial
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 from corral.schemas.files import AVRO_MAGIC
+from corral.system.input_files import format_limit
 from corral.system.json_text import skip_space, value_end
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+RECORD_BYTES_MAX: Final = 64 << 20
+"""The producer's queue holds no larger record, unless ``queue.buffering.max.kbytes`` is raised."""
+VALUES_MAX: Final = 5_000_000
+"""JSON values or CSV cells in one record. Each takes up to 100 bytes while it is parsed."""
+PIECE_CHARACTERS: Final = 4 << 20
 _HEAD_BYTES: Final = 1 << 20
 _BYTE_ORDER_MARKS: Final = {
     codecs.BOM_UTF8: "utf-8-sig",
@@ -60,7 +67,9 @@ class _Rewound(io.RawIOBase):
 class InputFile:
     """Text has the bytes that are not UTF-8 as surrogate escapes, so that they pass unchanged."""
 
-    def __init__(self, file: BinaryIO, encoding: str | None) -> None:
+    def __init__(self, file: BinaryIO, encoding: str | None, limit_bytes: int = RECORD_BYTES_MAX) -> None:
+        """``limit_bytes`` is the most input that one record may have."""
+        self.limit_bytes = limit_bytes
         self.name = str(getattr(file, "name", ""))
         self._head: bytes = file.read1(_HEAD_BYTES)  # type: ignore[attr-defined]
         self.binary = io.BufferedReader(_Rewound(self._head, file))
@@ -70,14 +79,31 @@ class InputFile:
         self.is_utf8 = "\ufffd" not in self._start[:-1] or "\ufffd".encode() in self._head
         """Whether its beginning can be decoded."""
 
-    def lines(self, newline: str | None = None) -> Iterator[str]:
-        """Lines with their ends. By default they end at LF, or at CR if the input has no LF."""
+    def check_size(self, size: int) -> None:
+        """Raise InputError if this much input is too much for one record."""
+        if size > self.limit_bytes:
+            raise InputError(
+                f"it is larger than the limit of {format_limit(self.limit_bytes)} for one record;"
+                " raise that with -X queue.buffering.max.kbytes"
+            )
+
+    def whole(self) -> bytes:
+        """All of the input, for one record. Raises InputError."""
+        content = self.binary.read(self.limit_bytes + 1)
+        self.check_size(len(content))
+        return content
+
+    def pieces(self, characters_max: int, newline: str | None = None) -> Iterator[str]:
+        """Lines with their ends; a longer line comes in several pieces.
+
+        By default, lines end at LF, or at CR if the input has no LF.
+        """
         if newline is None:
             has_only_cr = "\n" not in self._start and "\r" in self._start[:-1] and "\0" not in self._start
             newline = "" if has_only_cr else "\n"
         try:
             with io.TextIOWrapper(self.binary, self._encoding, "surrogateescape", newline) as text:
-                yield from text
+                yield from iter(partial(text.readline, characters_max), "")
         except UnicodeError as error:
             raise InputError(f"the input is not {self._encoding} ({error}); see --encoding") from None
 

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import csv
+import io
 import itertools
 import json
 import re
+from collections import Counter
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from corral.cli.messaging.records.input_file import InputError
+from corral.cli.messaging.records.input_file import PIECE_CHARACTERS, VALUES_MAX, InputError
+from corral.cli.messaging.records.long_json import LongJson, check_values
 from corral.kafka.records.json_lines import NewRecord, RecordFormatError, parse_plain_record, parse_record
 from corral.schemas.files import AvroReader
 from corral.schemas.json_values import Cell, to_json, to_plain
@@ -38,6 +41,8 @@ FORMATS: Final = ("lines", "json", "csv", "avro", "protobuf", "file")
 _CSV_SEPARATORS: Final = ",;\t|"
 _NO_TITLE: Final = "remove any titles and comments above the header"
 _RECORD_BYTES_MAX: Final = (1 << 31) - 1
+_COLUMNS_MAX: Final = 100_000
+_HEAD_LINES_MAX: Final = 100_000
 _NOT_UTF8: Final = re.compile("[\udc80-\udcff]")
 
 
@@ -68,8 +73,13 @@ class RecordReader:
         """Each line is a value, or a key and a value."""
         layout, encode = self._layout, self._encoders.encode_text
         separator, unit = layout.key_separator, "line" if layout.delimiter is None else "record"
+        limit = self._source.limit_bytes
         for number, line in enumerate(self._split(), 1):
             self.location = f"{unit} {number}"
+            if len(line) > PIECE_CHARACTERS or len(line) > limit:
+                self._source.check_size(len(line))
+                if layout.key_field or self._encoders.has_schemas:
+                    check_values(line)
             key = None
             if separator and separator in line:
                 key, _, line = line.partition(separator)
@@ -86,16 +96,25 @@ class RecordReader:
             yield NewRecord(encode("key", key), encode("value", None if line == layout.null else line))
 
     def _split(self) -> Iterator[str]:
-        delimiter = self._layout.delimiter
+        """The text of each record. Of one that is above the limit, only a part that is above it, too."""
+        delimiter, limit = self._layout.delimiter, self._source.limit_bytes
         if delimiter is None:
-            yield from (line.removesuffix("\n").removesuffix("\r") for line in self._source.lines())
+            yield from (line.removesuffix("\n").removesuffix("\r") for line in self._source.pieces(limit + 3))
             return
-        rest = ""
-        for line in self._source.lines("\n"):
-            *complete, rest = (rest + line).split(delimiter)
+        # The tail may be the beginning of a delimiter, so it is searched again with the next piece.
+        begun, tail = io.StringIO(newline=""), ""
+        for piece in self._source.pieces(PIECE_CHARACTERS, "\n"):
+            *complete, rest = (tail + piece).split(delimiter)
+            if complete and begun.tell():
+                complete[0], begun = begun.getvalue() + complete[0], io.StringIO(newline="")
             yield from complete
-        if rest:
-            yield rest
+            kept = max(0, len(rest) - len(delimiter) + 1)
+            begun.write(rest[:kept])
+            tail = rest[kept:]
+            if begun.tell() > limit:
+                break
+        if last := begun.getvalue() + tail:
+            yield last
 
     def read_json(self) -> Iterator[NewRecord]:
         """Each JSON document is a value, and so is each element of an array."""
@@ -126,20 +145,37 @@ class RecordReader:
     def _documents(self, read_line: Callable[[str], T | None]) -> Iterator[T | str]:
         """The text of each document, or what ``read_line`` makes of an object that has a line of its own."""
         pending: list[str] = []
-        depth = number = 0
-        for number, line in enumerate(self._source.lines(""), 1):
+        depth = number = size = 0
+        pieces = self._source.pieces(PIECE_CHARACTERS, "")
+        for line in pieces:
+            number += 1
+            if size + len(line) >= PIECE_CHARACTERS:
+                long = LongJson("".join([*pending, line]), number - len(pending), pieces, self._source)
+                yield from self._long_documents(long)
+                pending, depth, size, number = [], 0, 0, long.line - 1
+                continue
             if not pending and line[0] == "{" and (whole := read_line(line)) is not None:
                 self.location = f"line {number}"
                 yield whole
                 continue
             pending.append(line)
+            size += len(line)
             bare = STRING.sub("", line)
             depth += bare.count("{") + bare.count("[") - bare.count("}") - bare.count("]")
             # A string never goes on in the next line.
             if depth <= 0 or '"' in bare:
                 yield from self._documents_in(pending, number)
-                pending, depth = [], 0
+                pending, depth, size = [], 0, 0
         yield from self._documents_in(pending, number)
+
+    def _long_documents(self, long: LongJson) -> Iterator[str]:
+        try:
+            for text in long.records():
+                self.location = long.location
+                yield text
+        except InputError:
+            self.location = long.location
+            raise
 
     def _documents_in(self, lines: list[str], last_number: int) -> Iterator[str]:
         text = "".join(lines).replace("\r\n", "\n").replace("\r", "\n").rstrip("\n")
@@ -182,8 +218,10 @@ class RecordReader:
         for row in self._rows():
             _check_utf8("".join(row))
             if not names:
+                if len(row) > _COLUMNS_MAX:
+                    raise InputError(f"the header has more than {_COLUMNS_MAX:,} columns")
                 names = [name.strip() for name in row]
-                if repeated := [name for name in names if name and names.count(name) > 1]:
+                if repeated := [name for name, count in Counter(names).items() if name and count > 1]:
                     raise InputError(f"the header has {repeated[0]!r} twice; without a header, use --columns")
                 if (
                     len(names) == 1
@@ -204,11 +242,29 @@ class RecordReader:
             yield NewRecord(self._encoders.encode_text("key", key), self._encoders.encode_value(value))
 
     def _rows(self) -> Iterator[list[str]]:
-        lines = self._source.lines("")
-        head: list[str] = []
-        while sum(bool(line.strip()) for line in head) < 2 and (line := next(lines, "")):
-            head.append(line)
         separator = self._layout.csv_separator
+        # Of the current row, which may have many lines.
+        size = cells = 0
+
+        def limited_lines() -> Iterator[str]:
+            nonlocal size, cells
+            limit = self._source.limit_bytes
+            for line in self._source.pieces(limit + 1, ""):
+                size += len(line)
+                if size > PIECE_CHARACTERS or size > limit:
+                    self._source.check_size(size)
+                    cells += sum(map(line.count, separator or _CSV_SEPARATORS))
+                    if cells > VALUES_MAX:
+                        raise InputError(f"it has more than {VALUES_MAX:,} separators")
+                yield line
+
+        lines = limited_lines()
+        head: list[str] = []
+        filled = 0
+        while filled < 2 and len(head) < _HEAD_LINES_MAX and (line := next(lines, "")):
+            head.append(line)
+            filled += bool(line.strip())
+            size = cells = 0
         # Excel's way to name the separator.
         if head and (declared := re.fullmatch(r'"?sep=(.)"?[\r\n]*', head[0])):
             head[0], separator = "\n", separator or declared[1]
@@ -220,6 +276,7 @@ class RecordReader:
         reader = csv.reader(itertools.chain(head, lines), delimiter=separator, skipinitialspace=has_spaces, strict=True)
         while True:
             self.location = f"line {reader.line_num + 1}"
+            size = cells = 0
             try:
                 row = next(reader, None)
             except csv.Error as error:
@@ -231,7 +288,7 @@ class RecordReader:
 
     def read_avro(self) -> Iterator[NewRecord]:
         """Each record of a container file keeps its bytes, unless another schema is given."""
-        container = AvroReader(self._source.binary)
+        container = AvroReader(self._source.binary, 2 * self._source.limit_bytes)
         own = None if self._encoders.is_value_schema_given else self._encoders.adopt(container.schema_file)
         for number, (data, value) in enumerate(container, 1):
             self.location = f"record {number}"
@@ -250,6 +307,7 @@ class RecordReader:
             if not stream.peek(1):
                 return
             size = _read_size(stream)
+            self._source.check_size(size or 0)
             if size is None or len(data := stream.read(size)) < size:
                 raise InputError("it is truncated; each message must follow its length, or use --input-format file")
             if encoder is None:
@@ -261,9 +319,14 @@ class RecordReader:
     def read_file(self) -> Iterator[NewRecord]:
         """All of the input is one value. With a schema it is JSON."""
         if self._encoders.value is None:
-            yield NewRecord(None, self._source.binary.read())
-        else:
-            yield NewRecord(None, self._encoders.encode_json("".join(self._source.lines())))
+            yield NewRecord(None, self._source.whole())
+            return
+        text = io.StringIO(newline="")
+        for piece in self._source.pieces(PIECE_CHARACTERS):
+            self._source.check_size(text.tell() + len(piece))
+            text.write(piece)
+        check_values(text.getvalue())
+        yield NewRecord(None, self._encoders.encode_json(text.getvalue()))
 
 
 def _whole_document(line: str) -> str | None:

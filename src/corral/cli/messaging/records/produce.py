@@ -13,7 +13,7 @@ from corral.cli.combinations import Rule, enforce, given_options
 from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors, refuse_replaced_setting
 from corral.cli.messaging.positions import Position, PositionType
 from corral.cli.messaging.records.habits import TopicCommand
-from corral.cli.messaging.records.input_file import InputError, InputFile
+from corral.cli.messaging.records.input_file import RECORD_BYTES_MAX, InputError, InputFile
 from corral.cli.messaging.records.input_formats import FORMATS, Layout, RecordReader
 from corral.cli.messaging.records.schema_options import Encoders, SchemaOptions, schema_options
 from corral.cli.messaging.records.templates import unescape
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from corral.kafka.records.json_lines import Headers
 
 COMPRESSIONS: Final = ("none", "gzip", "snappy", "lz4", "zstd")
+_MESSAGE_BYTES_MAX: Final = 1 << 30
 _PROGRESS_EVERY: Final = 1000
 _CHECKED_KEYS: Final = 100
 _RULES: Final = (
@@ -189,7 +190,7 @@ def produce(
         click.echo("One record a line; end with Ctrl-D.", err=True)
     delivery = None
     try:
-        source = InputFile(file, encoding)
+        source = InputFile(file, encoding, _record_limit(cluster))
         form = form or _guess_format(source, layout, quiet=quiet)
         with explain_errors(cluster), progress("records", is_hidden=quiet) as advance:
             delivery = Delivery(cluster, name, compression, partitioner)
@@ -210,6 +211,12 @@ def produce(
             delivery.close()
     if not quiet:
         click.echo(f"{counted(delivery.written, 'record')} written to {name}", err=True)
+
+
+def _record_limit(cluster: Cluster) -> int:
+    """The most input for one record, in bytes. It grows with the producer's queue."""
+    queue_kib = str(cluster.properties.tuning.get("queue.buffering.max.kbytes", ""))
+    return min(max(RECORD_BYTES_MAX, int(queue_kib) << 10 if queue_kib.isdecimal() else 0), _MESSAGE_BYTES_MAX)
 
 
 def _send_all(

@@ -10,6 +10,7 @@ from corral.cli.shell.arguments import Option
 from corral.cli.shell.errors import CommandError, UsageError, about
 from corral.cli.shell.formats import data_object, shown_data, stat_lines, stat_object
 from corral.cli.shell.shell import Command
+from corral.system.input_files import read_input
 from corral.system.settings.properties import settings
 
 if TYPE_CHECKING:
@@ -86,7 +87,7 @@ def _listed(arguments: Arguments, name: str) -> list[str]:
 def _read_members(path: Path) -> list[str]:
     """The lines of a configuration file that define members."""
     try:
-        lines = settings(path.read_bytes().decode("latin-1"))
+        lines = settings(read_input(path).decode("latin-1"))
     except OSError as error:
         raise CommandError(f"Error processing {path}: {error.strerror}") from None
     except ValueError as error:

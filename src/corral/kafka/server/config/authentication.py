@@ -18,6 +18,7 @@ from corral.kafka.server.config.listener_keys import prefix_of, with_own_values
 from corral.sasl.jaas import JaasError, LoginModule, parse_jaas_file, parse_jaas_setting
 from corral.sasl.kerberos import MODULE as KERBEROS_MODULE
 from corral.sasl.scram import HASHES
+from corral.system.input_files import read_input_text
 from corral.system.settings.declarations import admit, setting
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.sources import system_properties
@@ -217,7 +218,7 @@ def _read_file(mechanism: str, listener: str, texts: Mapping[str, str]) -> Login
         return None
     path = Path(texts[JAAS_FILE])
     try:
-        sections = parse_jaas_file(path.read_text("utf-8"), system_properties(texts))
+        sections = parse_jaas_file(read_input_text(path, "utf-8"), system_properties(texts))
     except OSError as error:
         raise ConfigError(f"cannot read {path}: {error.strerror}", JAAS_FILE) from None
     except UnicodeDecodeError:

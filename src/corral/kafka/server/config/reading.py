@@ -9,10 +9,9 @@ from __future__ import annotations
 import contextlib
 import logging
 import re
-from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from corral.client.security import read_security
 from corral.kafka.log.checkpoints import META_PROPERTIES
@@ -25,6 +24,7 @@ from corral.kafka.server.config.listener_keys import LISTENER_PREFIX
 from corral.kafka.server.config.model import GROUPS, SETTING_FIELDS, BrokerConfig, NetworkSettings, SettingField
 from corral.kafka.server.config.node import ROLES
 from corral.kafka.server.config.node_reading import NodeFile
+from corral.system.input_files import read_input_text
 from corral.system.settings.doubts import comment_hint, doubt_about_path
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.misspellings import printable_key
@@ -32,6 +32,9 @@ from corral.system.settings.providers import ALLOWED_CLASSES, Providers, is_prov
 from corral.system.settings.redaction import redact_text, redact_value
 from corral.system.settings.sources import PROPERTY_MARK, Entry, Layer, entries_of_file, entries_of_flags
 from corral.system.tls.contexts import make_context
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping
 
 __all__ = ["FLAG_VARIABLES", "SETTING_FIELDS", "Reading", "overridden", "read"]
 
@@ -227,7 +230,7 @@ class _Assembly:
         jaas = ""
         if JAAS_FILE in self._texts:
             with contextlib.suppress(OSError):
-                jaas = Path(self._texts[JAAS_FILE]).read_text("utf-8", "replace")
+                jaas = read_input_text(Path(self._texts[JAAS_FILE]), "utf-8", "replace")
         for name, flag in self._flags.items():
             if is_secured and _SECURITY_PROPERTIES.fullmatch(name):
                 raise ConfigError(

@@ -10,9 +10,10 @@ from typing import TYPE_CHECKING, Final
 
 from corral.jute.paths import ROOT
 from corral.system import timeouts
+from corral.system.http.bodies import BODY_BYTES_MAX
 from corral.system.http.guard import PROBE_PATHS, HostPolicy, is_cross_site
 from corral.system.http.probes import probe_response, stop_response
-from corral.system.http.server import BODY_BYTES_MAX, HTML, HttpRequest, HttpResponse, HttpServer
+from corral.system.http.server import HTML, HttpRequest, HttpResponse, HttpServer
 from corral.system.metrics.exposition import CONTENT_TYPE, render
 from corral.system.metrics.process import LoopWatch, process_metrics
 from corral.system.safe_stop import STANDALONE

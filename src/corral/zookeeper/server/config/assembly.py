@@ -12,6 +12,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
+from corral.system.input_files import read_input
 from corral.system.settings.declarations import Declaration, declarations
 from corral.system.settings.doubts import comment_hint, doubt_about_path
 from corral.system.settings.errors import ConfigError
@@ -578,7 +579,7 @@ def read_server_id(data_dir: Path) -> int | None:
     """The number in the file ``myid``; None without such a file. Raises ConfigError if there is no number in it."""
     path = data_dir / "myid"
     try:
-        first_line = text_bytes(path.read_bytes()).decode("utf-8").partition("\n")[0]
+        first_line = text_bytes(read_input(path)).decode("utf-8").partition("\n")[0]
     except (FileNotFoundError, NotADirectoryError):
         return None
     except OSError as error:

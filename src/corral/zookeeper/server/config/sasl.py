@@ -7,16 +7,19 @@ with their passwords.
 from __future__ import annotations
 
 import stat
-from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from corral.sasl.jaas import JaasError, LoginModule, parse_jaas_file
 from corral.sasl.kerberos import MODULE as KERBEROS_MODULE
 from corral.sasl.kerberos import KerberosError, Keys
+from corral.system.input_files import read_input_text
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.sources import system_properties
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
 
 FILE_KEY: Final = "java.security.auth.login.config"
 _SECTION_KEY: Final = "sasl.serverconfig"
@@ -146,7 +149,7 @@ def _read_keys(modules: Sequence[LoginModule], usage: str) -> Keys | None:
 def _read_file(path: Path, texts: Mapping[str, str]) -> tuple[Mapping[str, Sequence[LoginModule]], list[str]]:
     """The sections of a JAAS file, and a warning if every user of this machine can read it. Raises ConfigError."""
     try:
-        sections = parse_jaas_file(path.read_text("utf-8"), system_properties(texts))
+        sections = parse_jaas_file(read_input_text(path, "utf-8"), system_properties(texts))
         is_open = bool(path.stat().st_mode & stat.S_IROTH)
     except OSError as error:
         raise ConfigError(f"cannot read {path}: {error.strerror}", FILE_KEY) from None

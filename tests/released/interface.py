@@ -40,7 +40,12 @@ _PROTOCOLS = frozenset(
 
 
 def interface() -> list[str]:
-    return sorted({*_python_names(), *_fixtures(), *_commands(), *_shell_commands(), *_routes(), *_admin_commands()})
+    return sorted({*_python_names(), *_fixtures(), *_commands(), *_shell_commands(), *routes()})
+
+
+def routes() -> Iterator[str]:
+    """``route SERVER METHOD PATH`` from the tables of all servers. The admin port's commands have no method."""
+    yield from (*_routes(), *_registry_routes(), *_admin_commands())
 
 
 def _exists(module: str) -> bool:
@@ -155,6 +160,12 @@ def _routes() -> Iterator[str]:
         for route in made.call_args.kwargs["routes"]:
             methods = (getattr(route, "methods", None) or {"GET"}) - {"HEAD"}
             yield from (f"route {server} {method} {route.path}" for method in methods)
+
+
+def _registry_routes() -> Iterator[str]:
+    if _exists("corral.registry.http.routes"):
+        for route in importlib.import_module("corral.registry.http.routes").ROUTES:
+            yield f"route registry {route.method} /{route.path}"
 
 
 def _admin_commands() -> Iterator[str]:

@@ -6,8 +6,7 @@ import asyncio
 import json
 import subprocess
 import sys
-import tarfile
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
@@ -20,22 +19,18 @@ from corral.mysql.sinks.topic_producer import TopicProducer
 from corral.mysql.source.snapshot import Phase, TableState
 from corral.system.clock import REAL_CLOCK
 from corral.testing import Broker, Server
+from tests.released.archives import unpack
 from tests.released.write_data import CORRAL, FIRST_TIME_MS, LASTING_OFFSETS, NODES, run_task, write_rows
 from tests.support.nodes import Nodes
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 WAIT_S = 60
 ICEBERG = [
     pytest.mark.extra("iceberg"),
     pytest.mark.skipif(sys.platform != "linux", reason="the paths of the tables begin with /proc"),
 ]
-
-
-def unpack(release: str, directory: Path) -> Path:
-    with tarfile.open(Path(__file__).parent / release / "data.tar.xz") as archive:
-        # Python 3.11.2 has no filters yet, and later versions warn without one.
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
-        archive.extractall(directory)
-    return directory
 
 
 @pytest.mark.parametrize("release", ["9f77803", "d506e1c", "5b2165e"])

@@ -13,7 +13,7 @@ import yaml
 
 from corral.client import NULL
 from corral.console.errors import ConsoleError
-from corral.system.documents import VALUES_MAX, parse_json
+from corral.system.documents import VALUES_MAX, NestingError, parse_json
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -103,7 +103,7 @@ def _check_json(text: str) -> str | None:
         parse_json(text, nesting_max=_NESTING_MAX)
     except json.JSONDecodeError as error:
         return f"line {error.lineno}, column {error.colno}: {error.msg}"
-    except RecursionError:
+    except (RecursionError, NestingError):
         return "too many levels"
     except ValueError as error:
         return str(error)

@@ -36,8 +36,11 @@ class LimitError(ValueError):
     """A document is nested too deeply, or has too many values."""
 
 
-def _too_deep(nesting_max: int = NESTING_MAX) -> LimitError:
-    return LimitError(f"it is nested deeper than {nesting_max} levels")
+class NestingError(LimitError):
+    """A document is nested too deeply."""
+
+    def __init__(self, nesting_max: int = NESTING_MAX) -> None:
+        super().__init__(f"it is nested deeper than {nesting_max} levels")
 
 
 def _too_many(values_max: int) -> LimitError:
@@ -59,7 +62,7 @@ def _check_punctuation(bare: str, value_marks: str, nesting_max: int, values_max
     steps = bare.encode("ascii", "ignore").translate(_STEPS, _NOT_BRACKETS)
     # Text with more brackets than these has too many values, or a syntax error among the first ones.
     if max(accumulate(memoryview(steps[: 2 * values_max]).cast("b")), default=0) > nesting_max:
-        raise _too_deep(nesting_max)
+        raise NestingError(nesting_max)
     if sum(map(bare.count, value_marks)) > values_max:
         raise _too_many(values_max)
 
@@ -79,7 +82,7 @@ def parse_toml(text: str) -> dict[str, Any]:
     _check_punctuation(bare, ",[=.", NESTING_MAX, SLOW_VALUES_MAX)
     # The parser's memory grows with the square of a key's parts.
     if _LONG_DOTTED_KEY.search(bare):
-        raise _too_deep()
+        raise NestingError()
     table = tomllib.loads(text)
     _check_tree(table, lambda node: node.values() if isinstance(node, dict) else node if isinstance(node, list) else ())
     return table
@@ -97,7 +100,7 @@ def parse_yaml(text: str) -> Any:
             if self.nodes > SLOW_VALUES_MAX:
                 raise _too_many(SLOW_VALUES_MAX)
             if self.depth > NESTING_MAX:
-                raise _too_deep()
+                raise NestingError()
             self.depth += 1
             node = super().compose_node(parent, index)
             self.depth -= 1
@@ -128,4 +131,4 @@ def _check_tree(root: Any, children: Callable[[Any], Iterable[Any]]) -> None:
         if not below:
             return
         level, count = below, count + len(below)
-    raise _too_deep()
+    raise NestingError()

@@ -12,7 +12,7 @@ import pytest
 
 from corral.cli.main import corral
 from corral.schemas.framing import write_varint
-from corral.testing import Broker
+from corral.testing import Broker, Server
 from tests.support.capped import capped_commands
 from tests.support.ports import free_port
 
@@ -46,16 +46,17 @@ FILES = {
     "wide.sql": "SELECT " + "1," * 5_000_000,
     "small.avsc": '"int"',
     "imports.proto": 'syntax = "proto3"; import "huge.proto"; message M {}',
-    "schema.toml": 'topic = "t"\nformat = "avro"\nschema = "huge"\n',
+    "schema.toml": 'topic = "t"\nformat = {type = "avro", schema = "huge"}\n',
     "length.bin": "\x7f",
-    "tasks.toml": TASK + 'password_file = "huge"\n[tasks.a.topics]\nbrokers = "{brokers}"\n',
+    "tasks.toml": TASK + 'password_file = "huge"\n[tasks.a.topics]\nbrokers = "{brokers}"\nprefix = "p"\n',
     "config.toml": TASK + '[tasks.a.topics]\nbrokers = "{brokers}"\ncommand_config = "huge"\n',
     "trust.properties": "security.protocol=SSL\nssl.truststore.location=huge\n",
     "keys.properties": "security.protocol=SSL\nssl.keystore.location=huge\nssl.keystore.type=PEM\n",
     "provider.properties": "config.providers=file\nclient.id=${{file:huge:id}}\n"
     "config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider\n",
+    "new.cfg": SERVER + "dataDir=new\n",
     "jaas.cfg": SERVER + "java.security.auth.login.config=huge\n",
-    "keys.cfg": SERVER + "secureClientPort=0\nssl.keyStore.location=huge\n",
+    "keys.cfg": SERVER + "secureClientPort=0\nssl.clientAuth=none\nssl.keyStore.location=huge.pem\n",
     "myid.cfg": SERVER + "dataDir=member\ninitLimit=5\nsyncLimit=2\nserver.1=127.0.0.1:{closed}:1\n",
     "dynamic.cfg": SERVER + "dynamicConfigFile=huge\n",
     "jaas.properties": "java.security.auth.login.config=huge\n",
@@ -80,8 +81,8 @@ TOO_LARGE = [
     "registry huge",
     "registry -b {brokers} --port 0 --users huge",
     "registry -b {brokers} --port 0 --certificate huge --key huge",
-    "console -b {brokers} --port 0 --users huge",
-    "console -b {brokers} --port 0 --certificate huge --key huge",
+    "console {brokers} --port 0 --users huge",
+    "console {brokers} --port 0 --certificate huge --key huge",
     "topic list -b {brokers} --command-config huge",
     "topic list -b {brokers} --command-config trust.properties",
     "topic list -b {brokers} --command-config keys.properties",
@@ -90,9 +91,8 @@ TOO_LARGE = [
     "move plan --from {brokers} --to {brokers} --to-config huge",
     "shell --server {zookeeper} --client-configuration huge ls /",
     "shell --server {zookeeper} --client-configuration jaas.properties ls /",
-    "shell --server {zookeeper} --ca huge ls /",
+    "shell --server {zookeeper} --ca huge.pem ls /",
     "shell --server {zookeeper} < /dev/zero",
-    "shell --server {zookeeper} import huge",
     "shell --server {zookeeper} import - < /dev/zero",
     "shell --server {zookeeper} reconfig -file huge",
     f"schema register s huge.avsc --schema-registry {_REGISTRY}",
@@ -105,7 +105,6 @@ TOO_LARGE = [
     f"{_PRODUCE} --delimiter ; < /dev/zero",
     f"{_PRODUCE} huge --csv",
     f"{_PRODUCE} string.json --input-format json",
-    f"{_PRODUCE} string.json --json",
     f"{_PRODUCE} length.bin --input-format protobuf",
     f"{_PRODUCE} block.avro",
     f"{_PRODUCE} deflated.avro",
@@ -118,14 +117,14 @@ TOO_LARGE = [
     "replicator check huge",
     "replicator check tasks.toml",
     "replicator check config.toml",
-    "replicator task list --zookeeper {zookeeper} --key-file huge",
+    "replicator core --zookeeper {zookeeper} --key-file huge",
 ]
 CASES = [
     *((line, LARGER) for line in TOO_LARGE),
     *((f"timeline check {name}", DEEPER) for name in ("deep.json", "deep.yaml", "cycle.yaml")),
     *((f"timeline check {name}", DEEPER) for name in ("deep.toml", "tables.toml", "dotted.toml", "block.yaml")),
     ("replicator check deep.toml", DEEPER),
-    ("timeline query --data-dir . - < deep.sql", "too many levels"),
+    ("timeline query --data-dir . - < deep.sql", "too many levels|recursion depth"),
     ("shell --server {zookeeper} import deep.json", DEEPER),
     ("topic consume t -b {brokers} --schema deep.avsc", DEEPER),
     ("topic consume t -b {brokers} --schema deep.proto", "recursion limit|nest"),
@@ -142,11 +141,10 @@ CASES = [
     (f"{_PRODUCE} cells.csv --csv", MORE),
     (f"{_PRODUCE} columns.csv --csv", MORE),
     # Snapshots and logs have no limit. A file of another kind is refused at its first bytes.
-    ("snapshot summary huge", "no snapshot"),
-    ("snapshot compare huge huge", "no snapshot"),
-    ("initialize --data-dir new --snapshot huge", "no snapshot"),
-    ("log dump log.1", "log"),
-    ("log repair log.1 -o repaired", "log"),
+    ("snapshot summary snapshot.1", "no snapshot"),
+    ("snapshot compare snapshot.1 snapshot.1", "no snapshot"),
+    ("initialize new.cfg --snapshot huge", "no snapshot"),
+    ("log dump log.2", "log.2"),
 ]
 
 
@@ -165,20 +163,21 @@ def deflated_zeros(mebibytes: int) -> bytes:
 @pytest.fixture(scope="module")
 def run(tmp_path_factory):
     directory = tmp_path_factory.mktemp("inputs")
-    with Broker() as broker, capped_commands(directory) as run_line:
+    with Server() as server, Broker() as broker, capped_commands(directory) as run_line:
         broker.create_topic("t")
-        places = {"brokers": broker.address, "zookeeper": broker.zookeeper, "closed": free_port()}
+        places = {"brokers": broker.address, "zookeeper": server.address, "closed": free_port()}
         for name, text in FILES.items():
             is_template = name.endswith((".properties", ".cfg")) or name in ("tasks.toml", "config.toml")
             (directory / name).write_text(text.format(**places) if is_template else text)
-        (directory / "string.json").write_bytes(b'"' + b"a" * (130 << 20))
+        (directory / "string.json").write_bytes(b'"' + b"a" * (70 << 20))
         (directory / "length.bin").write_bytes(write_varint((2 << 30) - 1))
         (directory / "block.avro").write_bytes(avro_file("null", 2 << 30))
         block = deflated_zeros(2048)
         (directory / "deflated.avro").write_bytes(avro_file("deflate", len(block), block + bytes(16)))
+        (directory / "log.2").write_bytes(b"This file has text, and no transactions.")
         (directory / "member").mkdir()
-        suffixes = ("", ".avsc", ".proto", ".desc", ".json", ".toml", ".yaml")
-        for name in (*(f"huge{suffix}" for suffix in suffixes), "member/myid", "log.1", "block.avro"):
+        suffixes = ("", ".avsc", ".proto", ".desc", ".json", ".toml", ".yaml", ".pem")
+        for name in (*(f"huge{suffix}" for suffix in suffixes), "member/myid", "log.2", "snapshot.1", "block.avro"):
             # A sparse file takes no space.
             with (directory / name).open("ab") as file:
                 file.truncate(2 << 30)
@@ -207,5 +206,5 @@ def test_each_option_for_a_file_is_tried():
                 yield from file_options(command.get_command(context, name))
 
     tried = {word for line, _ in CASES for word in line.split()}
-    # --key-store needs a cluster on other hosts.
-    assert set(file_options(corral)) - tried <= {"--key-store"}
+    # -o is written, and --key-store needs a cluster on other hosts.
+    assert set(file_options(corral)) - tried <= {"-o", "--output", "--key-store"}

@@ -67,7 +67,10 @@ def translate(text: object, scope: Scope, place: str = "expression") -> Value:
 
 def translate_typed(text: object, scope: Scope, place: str = "expression") -> Value:
     """An expression whose value is used in another one."""
-    return translate_node(syntax.parse(text, place), scope, place)
+    try:
+        return translate_node(syntax.parse(text, place), scope, place)
+    except RecursionError:
+        raise SpecificationError(place, "the expression has too many levels") from None
 
 
 def translate_condition(text: object, scope: Scope, place: str = "expression") -> str:

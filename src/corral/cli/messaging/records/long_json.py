@@ -95,9 +95,12 @@ class LongJson:
         """Count the values of the current record if it is long. Text that follows a short one must not count."""
         self._is_checked = True
         try:
-            value_end(self._text[self._position : self._position + PIECE_CHARACTERS], 0)
-        except json.JSONDecodeError:
             check_values(self._text[self._position :])
+        except InputError as too_many:
+            try:
+                value_end(self._text[self._position : self._position + PIECE_CHARACTERS], 0)
+            except json.JSONDecodeError:
+                raise too_many from None
 
     def _next_character(self) -> str:
         """The next character that is not white space; empty at the end of the input."""
@@ -118,7 +121,7 @@ class LongJson:
         """Double the unparsed text, so that a long record is scanned only a few times. False at the end."""
         rest = self._text[self._position :]
         self._source.check_size(len(rest))
-        more, missing = [], max(len(rest), 1)
+        more, missing = [], max(min(len(rest), self._source.limit_bytes - len(rest)), 1)
         while missing > 0 and (piece := next(self._pieces, "")):
             more.append(piece)
             missing -= len(piece)

@@ -82,7 +82,7 @@ def parse_toml(text: str) -> dict[str, Any]:
     _check_punctuation(bare, ",[=.", NESTING_MAX, SLOW_VALUES_MAX)
     # The parser's memory grows with the square of a key's parts.
     if _LONG_DOTTED_KEY.search(bare):
-        raise NestingError()
+        raise NestingError
     table = tomllib.loads(text)
     _check_tree(table, lambda node: node.values() if isinstance(node, dict) else node if isinstance(node, list) else ())
     return table
@@ -100,7 +100,7 @@ def parse_yaml(text: str) -> Any:
             if self.nodes > SLOW_VALUES_MAX:
                 raise _too_many(SLOW_VALUES_MAX)
             if self.depth > NESTING_MAX:
-                raise NestingError()
+                raise NestingError
             self.depth += 1
             node = super().compose_node(parent, index)
             self.depth -= 1
@@ -116,7 +116,7 @@ def parse_yaml(text: str) -> Any:
     if root is None:
         return None
     _check_tree(root, children)
-    return loader.construct_document(root)  # type: ignore[no-untyped-call]
+    return loader.construct_document(root)
 
 
 def _check_tree(root: Any, children: Callable[[Any], Iterable[Any]]) -> None:
@@ -131,4 +131,4 @@ def _check_tree(root: Any, children: Callable[[Any], Iterable[Any]]) -> None:
         if not below:
             return
         level, count = below, count + len(below)
-    raise NestingError()
+    raise NestingError

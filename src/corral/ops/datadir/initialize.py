@@ -9,15 +9,14 @@ from corral.jute.ops import OpCode
 from corral.jute.owner import OwnerRules
 from corral.jute.paths import CONFIG
 from corral.jute.records import SetDataTxn
-from corral.ops.datadir.snapshot_text import open_snapshot
 from corral.ops.errors import OpsError
 from corral.ops.processes.server_arguments import data_directories
 from corral.system.disk.lock import DirectoryLock
 from corral.system.errors import StorageError
 from corral.system.settings.sources import entries_of_file
 from corral.zookeeper.storage.files import INITIALIZE, VERSION_DIRECTORY, SnapshotFile, parse_snapshot
-from corral.zookeeper.storage.snapshot import SnapshotEncoder, load_tree
-from corral.zookeeper.storage.snapshot_file import write_snapshot
+from corral.zookeeper.storage.snapshot import SnapshotEncoder, SnapshotReader, load_tree
+from corral.zookeeper.storage.snapshot_file import read_snapshot_bytes, write_snapshot
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -83,7 +82,7 @@ def _read_tree(path: Path, *, extended_types: bool) -> DataTree:
             compression = _COMPRESSIONS.get(file.read(2), "")
     except OSError as error:
         raise StorageError(error.strerror or str(error), path) from None
-    reader = open_snapshot(SnapshotFile(0, path, compression))
+    reader = SnapshotReader(read_snapshot_bytes(SnapshotFile(0, path, compression)), path)
     tree = load_tree(reader, named.zxid if named is not None else 0, OwnerRules(extended_types), digests=True)
     reached = max(tree.last_zxid, reader.trailer.last_zxid or 0, reader.trailer.digest_zxid or 0)
     if CONFIG in tree.nodes:

@@ -106,7 +106,10 @@ class Invariant(StrEnum):
 
     LEASE = (
         "Lease",
-        "A running member closes a connection a third of its session timeout after the last contact with a quorum.",
+        (
+            "A third of a session timeout after its last contact with a quorum, a running member is silent. It closes"
+            " the connection then if it hears from no other member, and otherwise within the timeout."
+        ),
     )
     SILENCE = (
         "Silence",

@@ -2,7 +2,8 @@
 
 The contacts come from the packets on the wire, not from the members' own books. A leader has had contact at time t when
 it has received packets that a quorum sent after t. A learner has had it when it receives a packet that its leader sent
-with that knowledge, and after one of the learner's own from after t.
+with that knowledge, and after one of the learner's own from after t. The leader may repeat its last packet of that kind
+on the election connection.
 """
 
 from __future__ import annotations
@@ -42,6 +43,9 @@ class QuorumContact(TrafficChecker):
         self._heard: defaultdict[Member, dict[int, float]] = defaultdict(dict)
         """By leader: when each learner sent the last packet that has arrived."""
         self._contact: defaultdict[Member, float] = defaultdict(float)
+        self._offered: dict[tuple[Member, Member], float] = {}
+        """By leader and learner: the contact that the last packet proves."""
+        self._heard_others_at: defaultdict[Member, float] = defaultdict(float)
         self._paused_at: defaultdict[Member, float] = defaultdict(float)
         self._ends: defaultdict[tuple[int, int], dict[End, float]] = defaultdict(dict)
         """By member and life of its program: the connections of clients, and when each began."""
@@ -66,12 +70,19 @@ class QuorumContact(TrafficChecker):
     def leader_sent(self, conversation: Conversation, packet: Packet) -> None:
         """See the base class."""
         heard_s = self._heard[conversation.leader].get(conversation.learner.sid, 0.0)
-        self._to_learner[conversation].append(min(self._contact[conversation.leader], heard_s))
+        proven_s = min(self._contact[conversation.leader], heard_s)
+        self._offered[conversation.leader, conversation.learner] = proven_s
+        self._to_learner[conversation].append(proven_s)
 
     def learner_received(self, conversation: Conversation, packet: Packet) -> None:
         """See the base class."""
         learner = conversation.learner
         self._contact[learner] = max(self._contact[learner], self._to_learner[conversation].popleft())
+
+    def election_data_received(self, member: Member, sender: Member) -> None:
+        """See the base class."""
+        self._heard_others_at[member] = self._timeline.now
+        self._contact[member] = max(self._contact[member], self._offered.get((sender, member), 0.0))
 
     def client_data_received(self, member: Member, end: End) -> None:
         """See the base class."""
@@ -81,6 +92,12 @@ class QuorumContact(TrafficChecker):
         """See the base class."""
         if _timeout_s(end):
             self._sent.add(member)
+            if _has_lease(member) and _timeout_s(end) < 3 * (passed_s := self._without_contact_s(member, end)):
+                self._broke(
+                    Invariant.LEASE,
+                    f"{member!r} sends in a session of {_timeout_s(end):g} s, {passed_s:.3f} s after its last contact"
+                    " with a quorum",
+                )
 
     def stepped(self, member: Member) -> None:
         """Call this after each step of a program. A term may begin within the step that sends."""
@@ -97,22 +114,34 @@ class QuorumContact(TrafficChecker):
                 self._sent.discard(member)
             elif member.is_paused:
                 self._paused_at[member] = self._timeline.now
-            elif peer.config.quorum.keeps_connections and peer.read_only is None:
+            elif _has_lease(member):
                 self._check_connections(member)
 
     def _check_connections(self, member: Member) -> None:
         ends = self._ends[member.sid, member.life]
-        for end, began_s in list(ends.items()):
-            since_s = max(began_s, self._contact[member], self._paused_at[member])
-            passed_s = (self._timeline.now - since_s) * member.clock.rate
+        alone_s = (self._timeline.now - self._heard_others_at[member]) * member.clock.rate
+        for end in list(ends):
+            passed_s = self._without_contact_s(member, end)
             if end.is_closing():
                 del ends[end]
-            elif 0 < _timeout_s(end) < 3 * passed_s and not is_quorum(member.ensembles, {member.sid}):
+            elif 0 < _timeout_s(end) < max(passed_s, 3 * min(passed_s, alone_s)):
                 self._broke(
                     Invariant.LEASE,
                     f"{member!r} keeps a session of {_timeout_s(end):g} s connected, {passed_s:.3f} s after its last"
                     " contact with a quorum",
                 )
+
+    def _without_contact_s(self, member: Member, end: End) -> float:
+        now = self._timeline.now
+        began_s = self._ends[member.sid, member.life].get(end, now)
+        return (now - max(began_s, self._contact[member], self._paused_at[member])) * member.clock.rate
+
+
+def _has_lease(member: Member) -> bool:
+    peer = member.peer
+    if peer is None or not peer.config.quorum.keeps_connections or peer.read_only is not None:
+        return False
+    return not is_quorum(member.ensembles, {member.sid})
 
 
 def _timeout_s(end: End) -> float:

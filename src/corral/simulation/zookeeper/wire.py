@@ -94,6 +94,9 @@ class TrafficChecker:
     def election_message_sent(self, end: End) -> None:
         """A member sends an election message."""
 
+    def election_data_received(self, member: Member, sender: Member) -> None:
+        """A member's program receives data on an election connection."""
+
     def client_data_received(self, member: Member, end: End) -> None:
         """A member's program receives data from a client."""
 
@@ -132,6 +135,11 @@ class Wire:
         if end.port == CLIENT_PORT and (member := self._member_at(end.host.name)) is not None:
             for checker in self._hearers:
                 checker.client_data_received(member, end)
+        elif end.port == ELECTION_PORT:
+            member, sender = self._member_at(end.host.name), self._member_at(end.other.host.name)
+            if member is not None and sender is not None:
+                for checker in self._hearers:
+                    checker.election_data_received(member, sender)
         elif end.port == QUORUM_PORT and (conversation := self._conversation(end)) is not None:
             if end.host is conversation.leader.host:
                 for packet in conversation.to_leader.received(len(data)):

@@ -28,6 +28,8 @@ class Capability(IntFlag):
     """As a leader, it records each move of a session in the history, and answers CONFIRM."""
     HANDOVER = 4
     """It understands HAND_OVER."""
+    CONTACT_PROBES = 32
+    """It responds to the probes of :mod:`~corral.zookeeper.quorum.contact_probes`."""
 
 
 class Capabilities:

@@ -14,6 +14,7 @@ from corral.system.host import Machine
 from corral.system.net.listeners import ANY_ADDRESSES
 from corral.zookeeper.quorum.capabilities import Capabilities, Capability
 from corral.zookeeper.quorum.configuration_files import ConfigurationFiles
+from corral.zookeeper.quorum.contact_probes import ContactProbes, Probe, ProbeResponse
 from corral.zookeeper.quorum.election.elector import Elector
 from corral.zookeeper.quorum.election.vote import Role, Standing, Vote
 from corral.zookeeper.quorum.ensemble import Ensemble
@@ -111,13 +112,17 @@ class Peer:
         self.client_port = client_port or ClientPort(config, machine)
         self.client_port.stats = self._stats
         self.client_port.words.waiting = lambda: self.waiting if self.elector.election.roll_call.incomplete() else ""
-        self._lease = Lease(machine.clock)
         self._appointment: Vote | None = None
         self._is_stopping = False
         supported = Capability.KEEPER_WRITES | Capability.HANDOVER
         if config.quorum.keeps_connections:
-            supported |= Capability.KEPT_CONNECTIONS
+            supported |= Capability.KEPT_CONNECTIONS | Capability.CONTACT_PROBES
         self.capabilities = Capabilities(me, supported, lambda: self.elector.election.voters)
+        self._probes = ContactProbes(
+            me, lambda: self.elector.election.ensembles, self.capabilities, self.elector.links.send_once
+        )
+        self._lease = Lease(machine.clock, self._probes)
+        self.elector.probed = self._probed
         self.client_port.words.quorum_report = lambda: self.report().encode()
         self._chance = machine.chance
         self.term: Leader | Learning | None = None
@@ -419,6 +424,17 @@ class Peer:
         finally:
             self.read_only = None
             await server.leave()
+
+    def _probed(self, sender: int, message: Probe | ProbeResponse) -> None:
+        if isinstance(message, Probe):
+            has_contact = self.leader is not None and self._lease.has_contact(message.age_max_ms)
+            learner = self.term.learners.get(sender) if isinstance(self.term, Leader) else None
+            response = ProbeResponse(message.sent_ms, has_contact, 0 if learner is None else learner.confirmed_ms)
+            self.elector.links.send_once(sender, response.encode())
+        else:
+            self._probes.note(sender, message)
+            if sender == self.leader:
+                self._lease.confirmed(message.confirmed_ms)
 
     def _context(self) -> MemberContext:
         return MemberContext(

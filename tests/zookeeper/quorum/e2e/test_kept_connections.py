@@ -200,6 +200,61 @@ async def test_without_a_quorum_a_member_is_silent_and_closes_after_a_third(tmp_
         assert (await long.reply()).xid == -2
 
 
+def delay_packets(them, sids, seconds):
+    """For some time, learners get nothing from their leader on the quorum port."""
+    for sid in sids:
+        transport = them.peers[sid].term._stream.transport
+        transport.pause_reading()
+        asyncio.get_running_loop().call_later(seconds, transport.resume_reading)
+
+
+def ignore_probes(them, *sids):
+    for sid in sids:
+        them.peers[sid].elector.probed = lambda *_: None
+
+
+@pytest.mark.parametrize(("voters", "stall_s"), [(3, 4), (5, 7), (3, 20)])
+async def test_while_the_leader_stalls_members_are_silent_but_keep_connections(tmp_path, voters, stall_s):
+    async with running(tmp_path, voters, 1) as (them, leader, others):
+        lines = [await Line().open(them.ports[sid], timeout_ms=10_000) for sid in (others[0], others[-1])]
+        await asyncio.sleep(2)
+        ignore_probes(them, leader)
+        delay_packets(them, others, stall_s)
+        now = asyncio.get_running_loop().time
+        began = now()
+        await asyncio.sleep(3.3)
+        replies = await asyncio.gather(*(line.ask(OpCode.PING, b"") for line in lines))
+        if stall_s < 10:
+            assert None not in replies
+            assert stall_s <= now() - began < stall_s + 0.1
+        else:
+            assert replies == [None, None]
+            assert now() - began < 10
+
+
+@pytest.mark.parametrize(("voters", "cut_off"), [(3, 1), (5, 2)])
+@pytest.mark.parametrize("reaches_others", [True, False])
+async def test_a_member_closes_after_a_third_if_others_may_serve(tmp_path, voters, cut_off, reaches_others):
+    async with running(tmp_path, voters) as (them, leader, others):
+        line = await Line().open(them.ports[others[0]], timeout_ms=10_000)
+        await asyncio.sleep(2)
+        ignore_probes(them, leader, *([] if reaches_others else others[cut_off:]))
+        delay_packets(them, others[:cut_off], 20)
+        async with asyncio.timeout(10 / 3):
+            assert await line.reply() is None
+
+
+@pytest.mark.parametrize("observers", [0, 1])
+async def test_confirmations_overtake_the_transactions_on_a_slow_link(tmp_path, observers):
+    async with running(tmp_path, 3, observers) as (them, _, others):
+        line = await Line().open(them.ports[others[-1]], timeout_ms=6000)
+        delay_packets(them, others[-1:], 30)
+        for _ in range(20):
+            await asyncio.sleep(1)
+            async with asyncio.timeout(0.1):
+                assert (await line.ask(OpCode.GET_DATA, get_data(b"/"))).error == 0
+
+
 async def test_a_successor_that_does_not_answer_costs_nothing(tmp_path):
     async with running(tmp_path) as (them, leader, (one, _)):
         lose_packets(them, one)

@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from corral.system.host import Machine
+from corral.zookeeper.quorum.contact_probes import Probe, ProbeResponse, decode_probe
 from corral.zookeeper.quorum.election.algorithm import Elected, Election, Send, SupportLost
 from corral.zookeeper.quorum.election.links import ElectionLinks
 from corral.zookeeper.quorum.election.vote import Role, Standing, Vote, decode_notification
@@ -97,6 +98,8 @@ class Elector:
         """Called if this server is elected, does not lead yet, and its voters look for another leader."""
         self.has_lost_support = False
         """Whether that has happened since the last election."""
+        self.probed: Callable[[int, Probe | ProbeResponse], None] = lambda _sender, _message: None
+        """Called with the messages that are not about elections."""
 
     def _hosts(self) -> set[str]:
         members = [member for each in self.election.ensembles for member in each.members.values()]
@@ -249,6 +252,9 @@ class Elector:
         return ()
 
     def _receive(self, sender: int, message: bytes) -> None:
+        if (probe := decode_probe(message)) is not None:
+            self.probed(sender, probe)
+            return
         try:
             notification = decode_notification(message)
         except ValueError as error:

@@ -154,6 +154,14 @@ class ElectionLinks:
         else:
             writer.write(_INT.pack(len(message)) + message)
 
+    def send_once(self, to: int, message: bytes) -> None:
+        """Send a message that is useful only now. Without a connection it is dropped, and one is made for the next."""
+        writer = self._links.get(to)
+        if writer is None:
+            self.dial(to)
+        elif not writer.is_closing() and writer.transport.get_write_buffer_size() <= _UNSENT_MAX_BYTES:
+            writer.write(_INT.pack(len(message)) + message)
+
     def supersede(self, message: bytes) -> None:
         """Send ``message`` on new connections, instead of the last message for that server."""
         self._newest = dict.fromkeys(self._newest, message)

@@ -37,6 +37,8 @@ class Learner:
         """The event loop's time when it synced, or last answered a PING."""
         self.acknowledged = -1
         """The last zxid that is known to be durable in its log."""
+        self.confirmed_ms = 0
+        """The learner's time in the last CONFIRM that was sent to it."""
         self.pings: deque[int] = deque()
         """For each unanswered PING the newest confirmation round when it was sent."""
         self._held: list[bytes] | None = []
@@ -70,6 +72,11 @@ class Learner:
             self.stream.abort()
         else:
             self.stream.write(data)
+
+    def confirm(self, asked_ms: int) -> None:
+        """Respond to the learner's CONFIRM, now that a quorum has answered."""
+        self.confirmed_ms = asked_ms
+        self.send(pack(PacketType.CONFIRM, asked_ms))
 
     def tell_capabilities(self, data: bytes) -> None:
         """Send the capabilities of the voters if they are news, and if the learner understands them."""

@@ -20,7 +20,6 @@ from corral.zookeeper.quorum.packets import (
     decode_request,
     decode_session,
     decode_sessions,
-    pack,
 )
 
 if TYPE_CHECKING:
@@ -90,7 +89,7 @@ class LearnerPackets:
                 server.revalidate(*decode_session(packet.data), learner)
             case PacketType.CONFIRM:
                 server.touched(decode_sessions(packet.data))
-                confirmation.ask(partial(learner.send, pack(PacketType.CONFIRM, packet.zxid)))
+                confirmation.ask(partial(learner.confirm, packet.zxid))
             case PacketType.HAND_OVER:
                 server.hand_over(packet.zxid)
             case _:

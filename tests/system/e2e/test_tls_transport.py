@@ -152,7 +152,7 @@ def test_a_fork_of_openssl_is_left_to_python(tmp_path: Path, monkeypatch, librar
     monkeypatch.setattr(ssl, "OPENSSL_VERSION", library)
     monkeypatch.setattr(tls_engine, "_native", object())
     with socket.socket() as unconnected:
-        tls_engine.wrap_socket(unconnected, client_context(tmp_path), "localhost").socket.close()
+        tls_engine.wrap_socket(unconnected, client_context(tmp_path), "localhost", None).socket.close()
 
 
 @pytest.mark.parametrize("size", [1, len(LARGE)])
@@ -324,7 +324,7 @@ def test_a_frame_is_complete_with_its_last_byte_however_it_is_divided(
 async def test_a_closed_connection_does_not_keep_the_memory_of_openssl(tmp_path: Path) -> None:
     made = connections(tmp_path, BufferedEcho)
     served, client = await anext(made)
-    secured = served.transport.get_extra_info("ssl_object")
+    secured = served.transport.get_extra_info("socket")
     engine = served.transport.get_extra_info("stream") or secured._sslobj
     client.close()
     await served.lost.wait()

@@ -6,7 +6,7 @@ import socket
 import ssl
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.system.native import NATIVE
 
@@ -35,9 +35,11 @@ class Secured(NamedTuple):
     socket: ssl.SSLSocket
     stream: Stream | None
     """The C extension's twin of :class:`PythonEngine`, which reads ahead and can be lent to threads."""
+    peer: Any
+    """The peer's address. After a reset, the socket does not have it any more."""
 
 
-def wrap_socket(connected: socket.socket, context: ssl.SSLContext, server_name: str | None) -> Secured:
+def wrap_socket(connected: socket.socket, context: ssl.SSLContext, server_name: str | None, peer: Any) -> Secured:
     """Prepare the handshake: as a client of ``server_name``, or as the server."""
     wrap = partial(
         context.wrap_socket,
@@ -48,8 +50,8 @@ def wrap_socket(connected: socket.socket, context: ssl.SSLContext, server_name: 
     )
     # Forks such as AWS-LC have functions of the same names with other parameters. Some say "OpenSSL (compatible; ...)".
     if _native is None or not ssl.OPENSSL_VERSION.startswith("OpenSSL ") or "compatible" in ssl.OPENSSL_VERSION:
-        return Secured(wrap(), None)
-    return Secured(*_native.tls_wrap_socket(wrap))
+        return Secured(wrap(), None, peer)
+    return Secured(*_native.tls_wrap_socket(wrap), peer)
 
 
 class PythonEngine:

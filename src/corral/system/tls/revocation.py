@@ -22,6 +22,7 @@ from cryptography.x509.oid import AuthorityInformationAccessOID, ExtendedKeyUsag
 
 from corral.system import timeouts
 from corral.system.http.client import fetch
+from corral.system.tls.peer_certificate import verified_chain
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -34,8 +35,6 @@ _RESPONSE_BYTES_MAX: Final = 64 << 20
 _CRL_CACHE_S: Final = 30.0
 """How long a CRL is cached, as in Java."""
 _CLOCK_SKEW: Final = datetime.timedelta(minutes=15)
-_DER: Final = 2
-"""The format, for objects of Python's module ``ssl``."""
 
 
 class RevokedError(ssl.SSLCertVerificationError):
@@ -105,10 +104,7 @@ class Revocation:
 
 def _verified_chain(secured: Any) -> list[bytes]:
     """The certificates from that of the other side to the trusted one, in DER; none if it has shown none."""
-    if hasattr(secured, "get_verified_chain"):  # Python 3.13
-        chain = list(secured.get_verified_chain())
-    else:
-        chain = [each.public_bytes(_DER) for each in secured._sslobj.get_verified_chain() or ()]
+    chain = verified_chain(secured)
     own = secured.getpeercert(binary_form=True)
     if own and not chain:
         raise RevokedError("its certificate was not checked again in a resumed session")

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from corral.system.native import Shared, shared_with_c
 from corral.system.tls.engine import ALL_READ, BETWEEN_RECORDS, PEER_LEFT, PythonEngine, Secured, wrap_socket
+from corral.system.tls.peer_certificate import PeerCertificate
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -46,11 +47,11 @@ async def shake_hands(connected: socket.socket, context: ssl.SSLContext, limit_s
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     try:
         # Given a connection that the client has reset, wrap_socket raises and leaves the socket open (gh-113280).
-        connected.getpeername()
+        peer = connected.getpeername()
     except OSError:
         connected.close()
         raise ConnectionResetError("the client has left") from None
-    secured = wrap_socket(connected, context, None)
+    secured = wrap_socket(connected, context, None, peer)
     try:
         async with asyncio.timeout(limit_s):
             await _complete_handshake(secured.socket)
@@ -80,7 +81,7 @@ async def connect_secured(
         await _ready(connected, loop.add_writer, loop.remove_writer)
         if number := connected.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
             raise OSError(number, os.strerror(number))
-        secured = wrap_socket(connected, context, name)
+        secured = wrap_socket(connected, context, name, address)
     try:
         await _complete_handshake(secured.socket)
     except BaseException as error:
@@ -142,9 +143,10 @@ class TlsTransport(asyncio.Transport):
         self._stream: Shared[Stream | None] = secured.stream
         self._engine = secured.stream or PythonEngine(secured.socket)
         self._farewell_s = farewell_s
-        self._peer = None
-        with suppress(OSError):  # The client may have left already.
-            self._peer = self._secured.getpeername()
+        # Read now, because protocols also ask for these after the connection has ended.
+        self._address = self._secured.getsockname()
+        self._certificate = PeerCertificate(self._secured)
+        self._peer = secured.peer
         self._queue: deque[memoryview] = deque()
         """What OpenSSL has not taken yet. After an attempt it must get the same bytes again."""
         self._queued: Shared[int] = 0
@@ -176,9 +178,9 @@ class TlsTransport(asyncio.Transport):
         if name == "stream":
             return self._stream
         if name == "sockname":
-            return self._secured.getsockname()
+            return self._address
         if name == "ssl_object":
-            return self._secured
+            return self._certificate
         return self._secured.context if name == "sslcontext" else default
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import socket
+import struct
 from typing import TYPE_CHECKING
 
+import pytest
+import uvloop
+
 import corral
-from tests.support.certificates import stranger, write_pem, write_trust
+from tests.support.certificates import client_context, stranger, write_pem, write_trust
+from tests.support.hasty_tls import send_all_and_leave
 from tests.support.quorum.secured_members import LOGINS, ConfiguredMembers
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from pathlib import Path
-
-    import pytest
 
 
 async def test_only_members_get_in(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -71,3 +76,44 @@ async def test_only_members_get_in(tmp_path: Path, caplog: pytest.LogCaptureFixt
 
     async with asyncio.timeout(60):
         await main()
+
+
+@pytest.mark.parametrize("sid", [1, 3])
+def test_a_member_that_sends_all_at_once_and_leaves_is_heard(tmp_path: Path, sid: int) -> None:
+    """uvloop, which servers use, reads a new connection to its end before the task that greets it has begun."""
+    uvloop.run(send_and_leave(tmp_path, sid))
+
+
+async def send_and_leave(tmp_path: Path, sid: int) -> None:
+    """The server with the smaller id only knocks, and is called back. The other one brings its vote."""
+    own = write_pem(tmp_path / "own.pem", "CN=server")
+    them = ConfiguredMembers(
+        tmp_path,
+        3,
+        **{
+            "sslQuorum": "true",
+            "ssl.quorum.keyStore.location": str(own),
+            "ssl.quorum.trustStore.location": str(write_trust(tmp_path / "trust.pem")),
+        },
+    )
+    context = client_context(tmp_path)
+    context.load_cert_chain(own)
+    await them.start(2)
+    links, heard = them.peers[2].elector.links, asyncio.Event()
+    links._received = lambda *_: heard.set()
+    try:
+        with socket.create_server(("127.0.0.1", 0)) as back:
+            back.setblocking(False)
+            address = b"127.0.0.1:%d" % back.getsockname()[1]
+            hello = struct.pack(">qqi", -65536, sid, len(address)) + address
+            port = them.ensemble.members[2].addresses[0].election_port
+            links.dial = lambda _: None
+            await until(lambda: not links._dialling)
+            await send_all_and_leave(port, context, hello + b"\0\0\0\1v")
+            async with asyncio.timeout(60):
+                if sid == 1:
+                    (await asyncio.get_running_loop().sock_accept(back))[0].close()
+                else:
+                    await heard.wait()
+    finally:
+        await them.stop(2)

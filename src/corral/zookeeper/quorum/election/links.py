@@ -287,9 +287,11 @@ class ElectionLinks:
             self._outsiders[sid] = None
             if len(self._outsiders) > _STRANGERS_MAX:
                 self._drop(next(iter(self._outsiders)))
-        if self._keepalive:
-            writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        self._limit_silence(writer)
+        # The peer may have sent its vote and left. The vote is still read.
+        if not writer.is_closing():
+            if self._keepalive:
+                writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            self._limit_silence(writer)
         newest = self._newest.get(sid)
         if newest is not None:
             writer.write(_INT.pack(len(newest)) + newest)

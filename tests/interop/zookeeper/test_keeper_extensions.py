@@ -14,9 +14,11 @@ from unittest.mock import patch
 import pytest
 
 import corral
+import corral.sync
 from corral.client.errors import UnimplementedError
-from corral.jute.keeper import WRITE_FEATURES, KeeperOp
-from corral.testing import Ensemble
+from corral.jute.keeper import WRITE_FEATURES, KeeperFeature, KeeperOp
+from corral.testing import Ensemble, Server
+from corral.zookeeper.server import keeper_reads
 from corral.zookeeper.tree import multi
 from corral.zookeeper.tree.keeper_txns import label
 from tests.support.interop.mixed_ensemble import mixed, trees
@@ -95,6 +97,31 @@ def test_clickhouse_uses_the_extensions_through_kills_of_the_leader(tmp_path: Pa
                 ensemble.wait_until_serving()
                 leader = ensemble.leader()
                 assert "/r" not in ensemble.tree(leader)
+
+
+@pytest.mark.parametrize(
+    "flags", [sum(KeeperFeature), *(pytest.param(flags, marks=pytest.mark.soak) for flags in (0, *KeeperFeature))]
+)
+def test_no_flag_breaks_a_statement_at_a_real_size(tmp_path: Path, flags: int) -> None:
+    """One request with all keys exceeds jute.maxbuffer, and so do the paths of the table when it is dropped."""
+    key = "concat('https://shop.example/', repeat('p', 160), toString(number + {}))"
+    with (
+        patch.object(keeper_reads, "_OFFERED", flags),
+        Server() as server,
+        clickhouse(tmp_path, [str(server.address)]) as query,
+    ):
+        assert query("SET max_threads = 2") == ""
+        for end in ("TRUNCATE TABLE m", "DROP TABLE m SYNC"):
+            assert (
+                query("CREATE TABLE IF NOT EXISTS m (k String, v UInt8) ENGINE = KeeperMap('/m') PRIMARY KEY k") == ""
+            )
+            for first in range(0, 10_000, 1000):
+                assert query(f"INSERT INTO m SELECT {key.format(first)}, 1 FROM numbers(1000)") == ""
+            assert query("SELECT count(), max(v) FROM m") == "10000,1"
+            assert query(f"SELECT count() FROM m WHERE k IN (SELECT {key.format(5000)} FROM numbers(10000))") == "5000"
+            assert query(end) == ""
+        with corral.sync.connect(server.address) as zk:
+            assert zk.exists("/maps/m") is None
 
 
 async def test_apache_reads_the_transactions_and_ends_the_offer_as_a_voter(tmp_path: Path) -> None:

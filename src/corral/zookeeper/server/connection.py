@@ -34,6 +34,7 @@ from corral.jute.ops import (
 from corral.jute.primitives import JuteError, hex64
 from corral.system.metrics.instruments import Summary
 from corral.system.native import NATIVE, Shared, shared_with_c
+from corral.zookeeper.server.keeper_reads import LONG_READ_MAX_BYTES, LONG_READS_MAX_BYTES
 from corral.zookeeper.server.long_replies import LONG_REPLY_BYTES, LongReplies
 from corral.zookeeper.server.network.channel import Channel
 from corral.zookeeper.server.reads import READS, UNPREDICTABLE_READS
@@ -60,6 +61,8 @@ MANY_PIECES: Final = 128
 """A reply has two pieces. Up to this many are joined for one write, however large they are."""
 _HEAD = struct.Struct(">iiii")
 _LENGTH = struct.Struct(">i")
+_OP_END: Final = 12
+"""A request begins with its length, its xid and its operation."""
 _REPLY_HEADER = struct.Struct(">iiqi")
 _PING_XID: Final = int(Xid.PING)
 _EVENT_XID: Final = b"\xff\xff\xff\xff"
@@ -352,7 +355,7 @@ class Connection(Channel):
                     if budget < 0:
                         break
                     continue
-            if length < 8 or length > longest:
+            if length < 8 or (length > longest and not self._is_long_read(length, op)):
                 break
             body = data[following - length + 8 : following]
             if gate is None:
@@ -423,12 +426,14 @@ class Connection(Channel):
         context = self.context
         if end - position >= 4:
             length: int = _LENGTH.unpack_from(data, position)[0]
-            if length < 8 or length > context.config.limits.jute_max_buffer:
+            if length < 8 or (length > context.config.limits.jute_max_buffer and not self._admits_long(data, position)):
                 self.refuse_frame(length)
                 return
             if context.gate is not None and not context.gate.admits_size(self, length):
                 return
-            self._needed = 4 + length
+            # The operation decides whether a long frame is allowed, so look again when it has arrived.
+            is_undecided = length > context.config.limits.jute_max_buffer and end - position < _OP_END
+            self._needed = _OP_END if is_undecided else 4 + length
         else:
             self._needed = 4
         self._keep(data[position:])
@@ -436,6 +441,24 @@ class Connection(Channel):
             self._pause_reading()
             if not self._cannot_go_on() and not self._must_wait():
                 self._continue_soon()
+
+    def _is_long_read(self, length: int, op: int) -> bool:
+        """Whether a frame may exceed ``jute.maxbuffer``. Keeper has no such limit, and a read is never logged."""
+        return (
+            op == OpCode.MULTI_READ
+            and KeeperFeature.MULTI_READ in self.keeper_features
+            and length <= LONG_READ_MAX_BYTES
+        )
+
+    def _admits_long(self, data: bytes, position: int) -> bool:
+        """Whether to wait for the rest of a frame that exceeds ``jute.maxbuffer``."""
+        length: int = _LENGTH.unpack_from(data, position)[0]
+        has_op = len(data) - position >= _OP_END
+        op = _LENGTH.unpack_from(data, position + _OP_END - 4)[0] if has_op else OpCode.MULTI_READ
+        if not self._is_long_read(length, op):
+            return False
+        held = sum(each._needed + each._waiting_bytes for each in self.context.connections if each.keeper_features)
+        return held + length <= LONG_READS_MAX_BYTES
 
     def refuse_frame(self, length: int) -> None:
         """Close the connection because ``length`` is not a valid frame length; earlier requests are answered."""

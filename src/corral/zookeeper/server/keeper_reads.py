@@ -16,11 +16,22 @@ if TYPE_CHECKING:
 
     from corral.zookeeper.server.connection import Connection
     from corral.zookeeper.server.context import ConnectionContext
+    from corral.zookeeper.tree.datatree import DataTree
 
 REPLY_MAX_BYTES: Final = 64 << 20
-"""The longest reply to one request: a multi of 1 MB could read the same megabyte 50,000 times."""
+"""The longest reply beyond what the tree holds: a multi of 1 MB could read the same megabyte 50,000 times."""
+_FRAME_MAX_BYTES: Final = 1 << 30
+_BYTES_PER_RESULT: Final = 13 + STAT_SIZE
+"""What the result of a multiRead has besides a znode's data."""
+LONG_READ_MAX_BYTES: Final = 128 << 20
+"""The longest multiRead of a client that has read the flags. ClickHouse puts a block of 65,409 keys into one."""
+LONG_READS_MAX_BYTES: Final = 512 << 20
+"""The same for all such requests that a server holds at one time."""
+PARTS_MAX: Final = 250_000
+"""The most operations in a multiRead beyond ``jute.maxbuffer``, which keep the event loop busy for about a second."""
 VISITS_MAX: Final = 1_000_000
 """The most znodes that the lists of one request examine, because a filter can make much work for a short reply."""
+_OFFERED: Final = sum(KeeperFeature)
 _OWNER: Final = struct.Struct(">q16x")
 """The end of a Stat, from its ephemeralOwner on."""
 
@@ -33,12 +44,17 @@ def feature_flags(context: ConnectionContext) -> Znode | None:
     """The znode of the flags; None if a user has a ``/keeper``. A stored one would reach Apache's servers."""
     if KEEPER in context.tree.nodes:
         return None
-    flags = sum(KeeperFeature)
+    flags = _OFFERED
     if not context.has_keeper_writes():
-        flags -= WRITE_FEATURES
+        flags &= ~WRITE_FEATURES.value
     if not context.tree.owner_rules.extended_types:
-        flags -= KeeperFeature.CREATE_TTL
+        flags &= ~KeeperFeature.CREATE_TTL.value
     return Znode(LENGTH.pack(2) + flags.to_bytes(2) + STAT.pack(0, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0), OPEN_ACL_ID)
+
+
+def reply_max_bytes(tree: DataTree) -> int:
+    """The limit for a reply. It lets a client read each znode once, as it could in many requests without the flags."""
+    return min(REPLY_MAX_BYTES + tree.data_size + _BYTES_PER_RESULT * len(tree.nodes), _FRAME_MAX_BYTES)
 
 
 def _vector(items: list[bytes]) -> bytes:
@@ -53,6 +69,7 @@ class Lists:
         self._access = context.access
         self._identities = connection.identities
         self._visits = self._size = 0
+        self.size_max = reply_max_bytes(context.tree)
         self._is_readable = {OPEN_ACL_ID: True}
 
     def filtered(self, node: Znode, kind: int, details: tuple[bool, bool] | None) -> bytes:
@@ -110,6 +127,6 @@ class Lists:
 
     def _counted(self, piece: bytes) -> bytes:
         self._size += len(piece)
-        if self._size > REPLY_MAX_BYTES:
-            raise TooMuchError(f"a list takes more than {REPLY_MAX_BYTES} bytes")
+        if self._size > self.size_max:
+            raise TooMuchError(f"a list takes more than {self.size_max} bytes")
         return piece

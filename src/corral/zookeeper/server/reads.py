@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import struct
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from corral.jute.errors import BadArgumentsError, ErrorCode, KeeperError, MarshallingError, NoNodeError, NoWatcherError
@@ -36,7 +37,7 @@ from corral.jute.records import (
     SetWatches2,
     WhoAmIResponse,
 )
-from corral.zookeeper.server.keeper_reads import REPLY_MAX_BYTES, Lists, TooMuchError, feature_flags
+from corral.zookeeper.server.keeper_reads import PARTS_MAX, Lists, TooMuchError, feature_flags
 from corral.zookeeper.server.leadership import serve_leadership
 from corral.zookeeper.server.pipeline import reply_to_sync
 from corral.zookeeper.tree.acl import encode_acl
@@ -333,7 +334,10 @@ def _multi_read(context: ConnectionContext, connection: Connection, body: bytes)
 
     A client gets Keeper's form if it has read the feature flags, or sends an operation that Apache does not allow here.
     """
-    requests = list(_split_multi_read(body))
+    is_long = len(body) > context.config.limits.jute_max_buffer
+    requests = list(islice(_split_multi_read(body), PARTS_MAX + 1 if is_long else None))
+    if is_long and len(requests) > PARTS_MAX:
+        raise TooMuchError(f"a multiRead has more than {PARTS_MAX} operations")
     as_keeper = KeeperFeature.MULTI_READ in connection.keeper_features or any(
         op not in _APACHE_PARTS for op, _ in requests
     )
@@ -355,8 +359,8 @@ def _multi_read(context: ConnectionContext, connection: Connection, body: bytes)
         else:
             MultiHeader(result_type, False, ErrorCode.OK).encode(out)
             out += result
-            if len(out) > REPLY_MAX_BYTES:
-                raise TooMuchError(f"the results of a multiRead take more than {REPLY_MAX_BYTES} bytes")
+            if len(out) > lists.size_max:
+                raise TooMuchError(f"the results of a multiRead take more than {lists.size_max} bytes")
     MultiHeader(-1, True, -1).encode(out)
     return bytes(out)
 

@@ -21,6 +21,8 @@ WRITE_HIGH_WATER_BYTES: Final = 1 << 20
 """With more than this unsent the connection is not read from."""
 _CHUNKS_MAX: Final = 256
 """Pieces of an incomplete frame are joined at this number, because each has a fixed cost in memory."""
+_BYTES_PER_CHUNK: Final = 4096
+"""A longer frame may have more pieces, so that the time for joining them grows only with its length."""
 
 _MAPPED: Final = "::ffff:"
 """Prefix of IPv4 addresses on a socket for both families; ACLs and figures use the address without it."""
@@ -127,7 +129,7 @@ class Channel(asyncio.Protocol):
             self._chunks.append(data)
             self._chunks_size += len(data)
             if self._chunks_size < self._needed or self._read_paused:
-                if len(self._chunks) > _CHUNKS_MAX:
+                if len(self._chunks) > max(_CHUNKS_MAX, self._chunks_size // _BYTES_PER_CHUNK):
                     self._chunks = [b"".join(self._chunks)]
                 return
             data = b"".join(self._chunks)

@@ -19,6 +19,7 @@ from corral.move.cutover_decisions import (
     Step,
     between_copies,
     decide,
+    first_steps,
     unread_offsets,
 )
 from corral.move.state import Loss
@@ -80,10 +81,10 @@ def test_a_partition_without_an_offset_is_unread():
     observed = replace(back(10), leaving=NEW._replace(ends={**NEW.ends, other: (5, 5)}))
     with pytest.raises(NotYetError, match="has not read them"):
         decide(observed, Evidence(own_losses=[Loss(other, range(5))]))
-    assert decide(observed, Evidence(high_watermarks={other: 5})).warnings == []
-    assert "has no offset in t-1" in decide(observed, Evidence(high_watermarks={other: 6})).warnings[0]
+    assert first_steps(observed, Evidence(high_watermarks={other: 5})) == ([], [])
+    assert "has no offset in t-1" in first_steps(observed, Evidence(high_watermarks={other: 6}))[1][0]
 
 
-def test_only_an_unforced_return_searches_for_records_that_stay_behind():
+def test_only_a_return_searches_for_records_that_stay_behind():
     assert between_copies(NEW, T, unread_offsets(back(6))[T]) == [range(6, 8), range(13, 16)]
-    assert unread_offsets(forth(13)) == unread_offsets(replace(back(6), is_forced=True)) == {}
+    assert unread_offsets(forth(13)) == {}

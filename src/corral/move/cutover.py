@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
+from corral.kafka.admin.groups import describe_group
 from corral.kafka.copying.errors import CopyError
 from corral.kafka.copying.group_offsets import commit, describe_unseen_groups, read_groups
 from corral.kafka.copying.inventory import read_cluster, read_ends, read_topics
@@ -20,6 +21,7 @@ from corral.move.checkpoints.ranges import OffsetMap
 from corral.move.checkpoints.topic import copied_until_of, read_progress
 from corral.move.copy.loop_prevention import LoopPrevention, moves_from
 from corral.move.cutover_decisions import (
+    NO_OFFSET,
     Evidence,
     Observed,
     Side,
@@ -32,6 +34,7 @@ from corral.move.cutover_decisions import (
     check_doubts,
     consumed_offsets,
     decide,
+    first_steps,
     moved_before,
     needs_cutover,
     offsets_at_risk,
@@ -40,10 +43,11 @@ from corral.move.cutover_decisions import (
     state_offsets,
     unread_offsets,
 )
+from corral.move.cutover_risks import check_risks, risks_of
 from corral.move.losses import find_deleted, positions_of
 from corral.move.opposite import READERS, find_covered, read_opposite
 from corral.move.own_losses import find_unbegun_losses
-from corral.move.state import ordinary_topics, topics_given_at
+from corral.move.state import begun_topics, is_copying, kept_topics, topics_given_at
 from corral.move.streams import read_internal_topics
 
 if TYPE_CHECKING:
@@ -54,6 +58,7 @@ if TYPE_CHECKING:
     from corral.kafka.copying.inventory import Topic
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.cutover_decisions import Step
+    from corral.move.cutover_risks import Harm, Risk
 
 log = logging.getLogger("corral.move")
 
@@ -70,13 +75,14 @@ class Cutover:
         self._name = name
         self._patterns = patterns
         self._is_back = back
+        self._assigned: dict[str, set[str]] = {}
+        """The topics that the members of each group have read while this command waited for them to leave."""
         self.leaving, self.entering = (target, source) if back else (source, target)
 
     async def prepare(self, name: str, *, force: bool) -> tuple[Group, list[Step]]:
         """Find out where a group goes on. Nothing is changed.
 
-        ``force`` is for a group that moves although it has not, or may not have, read records that only the new cluster
-        has.
+        ``force`` is for a group that moves although it skips or repeats records. The refusals become warnings then.
 
         Raises NotYetError, CopyError, ClientError.
         """
@@ -87,21 +93,42 @@ class Cutover:
             raise CopyError("; ".join([absent, *await describe_unseen_groups(self.leaving)]))
         there = (await read_groups(self.entering, topics, [name])).get(name)
         left_at = await read_cutover_offsets(self._target, self._name, name, back=self._is_back)
+        if group.has_members and (described := await describe_group(self.leaving, name)):
+            self._assigned.setdefault(name, set()).update(topic for topic, _ in described.owners)
         moved = moved_before(group, there, left_at)
         if not needs_cutover(group, there, moved, self.leaving.address, self.entering.address):
             return group, sorted(moved.values())
         observed = replace(await self._observe(group, topics), moved=moved, is_forced=force)
-        steps, passed, warnings = decide(observed, await self._read_evidence(observed))
+        observed = replace(observed, entered_offsets={} if there is None else there.offsets)
+        evidence = await self._read_evidence(observed)
+        steps, passed, warnings = decide(observed, evidence)
         steps = before_own(steps, await _find_own(self.entering, observed.entering, passed))
         kept = among_kept(observed.entering, skipped_offsets(observed, steps))
         own, doubts = await find_covered(self.leaving, self.entering, kept)
-        for warning in (*warnings, *check_doubts(observed, doubts)):
+        steps = before_own(steps, own)
+        warnings += check_doubts(observed, doubts)
+        warnings += check_risks(observed, evidence, await self._search(risks_of(observed, evidence, steps)))
+        added, remarks = first_steps(observed, evidence)
+        for warning in (*warnings, *remarks):
             log.warning("%s", warning)
-        return observed.group, before_own(steps, own)
+        return observed.group, steps + added
+
+    async def _search(self, risks: Sequence[Risk]) -> dict[Harm, dict[TopicPartition, int]]:
+        """The first harmful record of each partition."""
+        found: dict[Harm, dict[TopicPartition, int]] = {}
+        for harm, partition, offsets, is_harmless in risks:
+            if harm not in found or (harm.needs_each_partition and partition not in found[harm]):
+                cluster = self.leaving if harm.is_at_left_cluster else self.entering
+                if (
+                    offset := await find_other(cluster, partition, offsets.start, offsets.stop, is_harmless)
+                ) is not None:
+                    found.setdefault(harm, {})[partition] = offset
+        return found
 
     async def _observe(self, group: Group, topics: Mapping[str, Topic]) -> Observed:
         """Raises CopyError if the checkpoints belong to other logs, because they tell nothing then."""
-        read = {topic for topic, _ in group.offsets}
+        assigned = self._assigned.get(group.name, set()) & topics.keys()
+        read = {topic for topic, _ in group.offsets} | assigned
         internal = await read_internal_topics(self.leaving, group)
         needed = read | (internal & topics.keys())
         if conflicts := await read_conflicts(self._source, self._target, self._name, needed):
@@ -109,22 +136,28 @@ class Cutover:
         # Copying goes on meanwhile. So the maps come after the ends of what the group could read, which they must
         # cover, and before the ends of what it will read, which must cover them.
         left_ends = await read_ends(self.leaving, [topics[topic] for topic in sorted(needed)])
+        state = (await self._target.call(read_state)).entries
+        others = sorted((begun_topics(state, self._name) & topics.keys()) - needed)
+        other_ends = await read_ends(self.leaving, [topics[topic] for topic in others], or_deleted=True)
         forth = await read_progress(self._target, self._name, settled=True)
         await self._check_logs({partition: copied for partition, copied in forth.items() if partition.topic in needed})
         back = await read_opposite(self._source, self._target)
         entered = await read_topics(self.entering, read)
         ends = await read_ends(self.entering, entered.values(), committed=False)
-        created: set[str] = set()
+        kept: set[str] = set()
         if self._is_back:
             forth, back = back, forth
-            created = ordinary_topics((await self._target.call(read_state)).entries, self._name)
+            kept = kept_topics(state, self._name, back)
         return Observed(
             self._name,
             replace(group, others=group.others | (internal - topics.keys())),
-            Side(self.leaving.address, left_ends, back, _writable(topics), created),
+            Side(self.leaving.address, left_ends, back, _writable(topics), kept),
             Side(self.entering.address, ends, forth, _writable(entered)),
             is_back=self._is_back,
             internal=internal,
+            assigned=assigned,
+            other_ends=other_ends,
+            compacted={name for side in (topics, entered) for name, topic in side.items() if topic.is_compacted},
         )
 
     async def _check_logs(self, maps: Mapping[TopicPartition, OffsetMap]) -> None:
@@ -144,7 +177,6 @@ class Cutover:
         # After the checkpoints, because a loss is stored before the checkpoint that would hide it.
         entries = (await entering.call(read_state)).entries
         positions = {move: positions_of(entries, move, copied_until_of(maps)) for move, maps in progress.items()}
-        keeping = await entering.call(partial(moves_from, other_id=leaving_id, keeping_offsets=True))
         behind = {topic for topic, _ in behind_start(observed)}
         asked = ahead_of_copies(observed) + observed.without_offset
         unread = among_writable(observed.leaving, unread_offsets(observed))
@@ -152,7 +184,9 @@ class Cutover:
         given = topics_given_at(entries, {topic for topic, _ in read_uncopied}, leaving_id)
         return Evidence(
             entries,
-            keeps_offsets=self._name in keeping,
+            is_copying=is_copying(
+                entries, self._name, {topic for topic, _ in observed.leaving.ends}, entering.wall_ms()
+            ),
             deleted={move: await find_deleted(leaving, positions[move], observed.leaving.ends) for move in positions},
             own_losses=await find_unbegun_losses(leaving, entering, entries, behind, READERS) if behind else (),
             left_behind=min(await self._find_uncopied(observed, unread), default=None),
@@ -204,7 +238,7 @@ class Cutover:
         if new:
             await commit(self.entering, group, {step.partition: step.after for step in new})
             # The record of a topic replaces the earlier one, so it names the partitions that have moved before, too.
-            offsets = {step.partition: step.before for step in steps}
+            offsets = {step.partition: step.before for step in steps if step.before != NO_OFFSET}
             await write_cutover_offsets(self._target, self._name, group.name, offsets, back=self._is_back)
 
 

@@ -12,16 +12,18 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from corral.kafka.copying.errors import CopyError
 from corral.move.checkpoints.ranges import OffsetMap
 from corral.move.groups import NotCopiedError, resume
-from corral.move.state import DOUBT, UNPROVEN, describe_losses, ordinary_topics
+from corral.move.state import DOUBT, UNPROVEN, describe_losses, kept_topics, ordinary_topics
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Iterable, Mapping, Sequence
+    from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Set as AbstractSet
 
     from corral.kafka.copying.group_offsets import Group
     from corral.kafka.copying.move_state import Entries
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.state import Loss
 
+NO_OFFSET: Final = -1
 _PARTITIONS_SHOWN: Final = 5
 
 
@@ -34,7 +36,7 @@ class Step(NamedTuple):
 
     partition: TopicPartition
     before: int
-    """Its offset in the cluster that it leaves."""
+    """Its offset in the cluster that it leaves, or NO_OFFSET."""
     after: int
     deleted: int
     """Offsets that the group has not read, and that the entered cluster has deleted already."""
@@ -53,8 +55,8 @@ class Side(NamedTuple):
     """What was copied to it from the other one."""
     writable: Container[str] = ()
     """The topics that are open to its producers."""
-    created: Container[str] = ()
-    """The topics whose records before the first copy cannot be older than the move. Only known for a return."""
+    kept: Container[str] = ()
+    """The topics that were created to keep offsets. Only known for a return."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,6 +73,13 @@ class Observed:
     """See :func:`moved_before`."""
     internal: Container[str] = ()
     """The topics with the state of a streams application."""
+    entered_offsets: Mapping[TopicPartition, int] = field(default_factory=dict)
+    """What the group has committed at the entered cluster before. It has read the records below."""
+    assigned: AbstractSet[str] = frozenset()
+    """The topics that its last members were seen to read."""
+    other_ends: Mapping[TopicPartition, tuple[int, int]] = field(default_factory=dict)
+    """The left cluster's offsets in the move's other topics. No broker tells whether the group subscribes to them."""
+    compacted: Container[str] = ()
 
     @property
     def moving(self) -> dict[TopicPartition, int]:
@@ -80,7 +89,7 @@ class Observed:
     @property
     def without_offset(self) -> list[TopicPartition]:
         """The partitions of the group's topics in which it has committed nothing."""
-        topics = {topic for topic, _ in self.group.offsets}
+        topics = {topic for topic, _ in self.group.offsets} | self.assigned
         return [each for each in sorted(self.leaving.ends) if each.topic in topics and each not in self.group.offsets]
 
     @property
@@ -100,7 +109,8 @@ class Evidence:
 
     entries: Entries = field(default_factory=dict)
     """The state records of the entered cluster."""
-    keeps_offsets: bool = False
+    is_copying: bool = False
+    """Whether a worker of a move to the entered cluster runs."""
     deleted: Mapping[str, Sequence[Loss]] = field(default_factory=dict)
     """For each move to the entered cluster, the losses that no run has stored yet."""
     own_losses: Sequence[Loss] = ()
@@ -153,29 +163,28 @@ def decide(observed: Observed, evidence: Evidence) -> Decision:
     """Raises NotYetError if the group would miss records, and CopyError if waiting cannot help."""
     name, leaving, entering = observed.group.name, observed.leaving.address, observed.entering.address
     command = f"corral move run --from {leaving} --to {entering}"
+    warnings = []
     if evidence.left_behind is not None:
-        raise NotYetError(
+        problem = (
             f"{name} has not read all records of {evidence.left_behind} that were written to {leaving}, and {entering}"
-            f" lacks them. Copy them back first: {command}; or leave them behind with --force"
+            " lacks them"
         )
-    _check_losses(observed, evidence)
-    warnings = _check_own_losses(observed, evidence.own_losses)
+        warnings.append(
+            _refuse(observed, problem, f". Copy them back first: {command}; or leave them behind with --force")
+        )
+    warnings += [*_check_losses(observed, evidence), *_check_own_losses(observed, evidence.own_losses)]
     if evidence.uncopied_state is not None:
-        raise NotYetError(
-            f"{evidence.uncopied_state} has state of {name} that {entering} lacks:"
-            f" copy it with `{command}`, or leave the topic out with --topic"
-        )
+        problem = f"{evidence.uncopied_state} has state of {name} that {entering} lacks"
+        warnings.append(_refuse(observed, problem, f": copy it with `{command}`, or leave the topic out with --topic"))
     if evidence.unstable is not None:
-        raise NotYetError(
+        problem = (
             f"{evidence.unstable} is being written at {leaving}, or has records in or behind an open transaction, and"
-            f" {entering} lacks them: wait until the transaction has ended"
+            f" {entering} lacks them"
         )
-    ends = observed.leaving.ends
-    if unknown := [each for each in observed.without_offset if evidence.high_watermarks[each] > ends[each][0]]:
-        warnings.append(f"{name} has no offset in {_listed(unknown)}: with auto.offset.reset=latest it skips records")
+        warnings.append(_refuse(observed, problem, ": wait until the transaction has ended"))
     steps: list[Step] = []
     passed: dict[TopicPartition, list[range]] = {}
-    created = _created(observed, evidence)
+    created = created_partitions(observed, evidence)
     for partition in sorted(observed.group.offsets):
         if partition not in observed.entering.ends:
             raise NotYetError(
@@ -193,6 +202,29 @@ def before_own(steps: Iterable[Step], own: Mapping[TopicPartition, int]) -> list
     return [step._replace(after=min(step.after, own.get(step.partition, step.after))) for step in steps]
 
 
+def first_steps(observed: Observed, evidence: Evidence) -> tuple[list[Step], list[str]]:
+    """Steps to the first record of the partitions without an offset, and warnings.
+
+    Without an offset, a consumer with ``auto.offset.reset=latest`` would skip all that comes before it starts.
+    """
+    name, entering = observed.group.name, observed.entering
+    partitions = [each for each in observed.without_offset if each not in observed.entered_offsets]
+    copied = {*entering.copies, *observed.leaving.copies} & entering.ends.keys()
+    steps = [Step(each, NO_OFFSET, entering.ends[each][0], 0) for each in partitions if each in copied]
+    filled = [each for each in partitions if evidence.high_watermarks[each] > observed.leaving.ends[each][0]]
+    warnings = []
+    if begun := [each for each in filled if each in copied]:
+        warnings.append(
+            f"{name} has no offset in {listed(begun)}: it begins at the first record, whatever its auto.offset.reset"
+        )
+    if lacking := [each for each in filled if each not in copied]:
+        warnings.append(
+            f"{name} has no offset in {listed(lacking)}, which no run has copied:"
+            " with auto.offset.reset=latest it skips records"
+        )
+    return steps, warnings
+
+
 def check_doubts(observed: Observed, doubts: Sequence[Loss]) -> list[str]:
     """Warnings about records that cannot be told from copies. Raises CopyError instead, unless it is forced."""
     messages = [str(doubt) for doubt in doubts]
@@ -206,7 +238,7 @@ def check_doubts(observed: Observed, doubts: Sequence[Loss]) -> list[str]:
 
 def unread_offsets(observed: Observed) -> dict[TopicPartition, range]:
     """What a returning group has not read of the partitions that no move copies back: all, if it has no offset."""
-    if not observed.is_back or observed.abandons_records:
+    if not observed.is_back:
         return {}
     ends = observed.leaving.ends
     offsets = {each: offset for each, offset in observed.group.offsets.items() if each in observed.leaving.copies}
@@ -218,11 +250,12 @@ def unread_offsets(observed: Observed) -> dict[TopicPartition, range]:
 
 
 def consumed_offsets(observed: Observed) -> dict[TopicPartition, range]:
-    """What it has read of those partitions. A cutover has led it past records that may be older than the move."""
+    """What it has read of those partitions."""
     side, moving, consumed = observed.leaving, observed.moving, {}
     for partition, unread in unread_offsets(observed).items():
         if partition in moving:
-            start = 0 if partition.topic in side.created else side.copies[partition].target_start
+            # Earlier releases took all of a batch that was partly deleted, so copies can lie before kept offsets.
+            start = side.copies[partition].target_start if partition.topic in side.kept else 0
             consumed[partition] = range(max(start, side.ends[partition][0]), min(unread.start, unread.stop))
     return consumed
 
@@ -235,7 +268,7 @@ def state_offsets(observed: Observed) -> dict[TopicPartition, range]:
     return {
         partition: range(max(first, observed.entering.copies.get(partition, OffsetMap()).copied_until), end)
         for partition, (first, end) in sorted(observed.leaving.ends.items())
-        if partition.topic in observed.internal and not observed.abandons_records
+        if partition.topic in observed.internal
     }
 
 
@@ -250,13 +283,13 @@ def offsets_at_risk(observed: Observed) -> dict[TopicPartition, int]:
     return {
         partition: offset
         for partition, offset in observed.unread_from.items()
-        if not observed.abandons_records and (not observed.is_back or partition in observed.entering.copies)
+        if not observed.is_back or partition in observed.entering.copies
     }
 
 
 def behind_start(observed: Observed) -> dict[TopicPartition, int]:
     """The offsets of a returning group that the new cluster has deleted."""
-    if not observed.is_back or observed.abandons_records:
+    if not observed.is_back:
         return {}
     ends = observed.leaving.ends
     return {each: offset for each, offset in observed.unread_from.items() if each in ends and offset < ends[each][0]}
@@ -301,7 +334,14 @@ def skipped_offsets(observed: Observed, steps: Iterable[Step]) -> dict[TopicPart
 # The parts of a decision.
 
 
-def _check_losses(observed: Observed, evidence: Evidence) -> None:
+def _refuse(observed: Observed, problem: str, advice: str) -> str:
+    """Raise NotYetError, unless the user gives the records up. Then it returns a warning."""
+    if not observed.abandons_records:
+        raise NotYetError(problem + advice)
+    return problem
+
+
+def _check_losses(observed: Observed, evidence: Evidence) -> Iterator[str]:
     offsets = offsets_at_risk(observed)
 
     def is_unread(loss: Loss) -> bool:
@@ -316,8 +356,10 @@ def _check_losses(observed: Observed, evidence: Evidence) -> None:
     for move, deleted in evidence.deleted.items():
         errors = "; ".join(describe_losses(evidence.entries, move, {topic for topic, _ in offsets}, deleted, is_unread))
         if errors and observed.is_back:
-            raise NotYetError(f"in the move {_direction(observed)}: {errors}; or return without them with --force")
-        if errors:
+            yield _refuse(
+                observed, f"in the move {_direction(observed)}: {errors}", "; or return without them with --force"
+            )
+        elif errors:
             raise NotYetError(errors)
 
 
@@ -329,7 +371,9 @@ def _check_own_losses(observed: Observed, losses: Iterable[Loss]) -> list[str]:
             continue
         message = f"in a move {_direction(observed)}: {loss}"
         if loss.kind != UNPROVEN:
-            raise NotYetError(f"{message}; {observed.group.name} has not read them: return without them with --force")
+            message = _refuse(
+                observed, f"{message}; {observed.group.name} has not read them", ": return without them with --force"
+            )
         warnings.append(message)
     return warnings
 
@@ -341,23 +385,25 @@ def _check_ahead(observed: Observed, evidence: Evidence, steps: Iterable[Step]) 
     warnings = []
     # Until its promotion a topic has only copies, which no move back takes.
     if copies := [partition for partition in ahead if partition.topic not in writable]:
-        warnings.append(f"{name} has read copies in {_listed(copies)} that have no checkpoint yet: it reads them again")
+        warnings.append(f"{name} has read copies in {listed(copies)} that have no checkpoint yet: it keeps its offsets")
     own = [partition for partition in ahead if partition.topic in writable]
-    if awaited := [partition for partition in own if partition.topic in evidence.given_topics]:
+    awaited = [partition for partition in own if partition.topic in evidence.given_topics]
+    if awaited and not observed.abandons_records:
         raise NotYetError(
-            f"{name} has read records of {_listed(awaited)} that {entering} lacks: wait until the move"
+            f"{name} has read records of {listed(awaited)} that {entering} lacks: wait until the move"
             f" {_direction(observed)} has copied them, and start it again if it has ended. With --force the group"
             " returns now, and reads them again once they are copied"
         )
     if own:
         warnings.append(
-            f"{name} has read records of {_listed(own)} that {entering} lacks:"
+            f"{name} has read records of {listed(own)} that {entering} lacks:"
             " if you copy them back later, it reads them again"
         )
     return warnings
 
 
-def _listed(partitions: Sequence[TopicPartition]) -> str:
+def listed(partitions: Sequence[object]) -> str:
+    """The first few, for a message."""
     rest = len(partitions) - _PARTITIONS_SHOWN
     return ", ".join(map(str, partitions[:_PARTITIONS_SHOWN])) + (f" and {rest} more" if rest > 0 else "")
 
@@ -366,14 +412,15 @@ def _direction(observed: Observed) -> str:
     return f"from {observed.leaving.address} to {observed.entering.address}"
 
 
-def _created(observed: Observed, evidence: Evidence) -> set[TopicPartition]:
+def created_partitions(observed: Observed, evidence: Evidence) -> set[TopicPartition]:
     """The partitions that the move has created in the entered cluster, and that others could write to first."""
     topics = ordinary_topics(evidence.entries, observed.move)
+    kept = kept_topics(evidence.entries, observed.move, observed.entering.copies)
     return {
         partition
         for partition, copies in observed.entering.copies.items()
         # Before kept offsets there are only copies: earlier releases took all of a batch that was partly deleted.
-        if partition.topic in topics or (evidence.keeps_offsets and not copies.kept_spans())
+        if partition.topic in topics or (partition.topic in kept and not copies.kept_spans())
     }
 
 
@@ -397,5 +444,8 @@ def _translate(
         ) from None
     first, end = observed.entering.ends[partition]
     is_ahead = partition in evidence.read_uncopied
+    if is_ahead and partition.topic not in observed.leaving.writable:
+        after = offset
     step = Step(partition, offset, max(min(after, end), first), max(0, first - after), is_ahead=is_ahead)
-    return step, [range(max(span.start, first), span.stop) for span in passed]
+    unread = max(first, observed.entered_offsets.get(partition, 0))
+    return step, [range(max(span.start, unread), span.stop) for span in passed]

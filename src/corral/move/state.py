@@ -10,7 +10,7 @@ from bisect import bisect_right
 from collections.abc import Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from corral.kafka.admin.identity import Identity
 from corral.kafka.copying.inventory import is_glob
@@ -52,6 +52,13 @@ _SPANS_MAX: Final = 100
 def state_of(state: Entries, kind: str, move: str) -> dict[tuple[str, ...], Any]:
     """The state records of one kind and one move, by the rest of their keys."""
     return {key[2:]: value for key, value in state.items() if key[:2] == (kind, move) and value is not None}
+
+
+class KeptSpans(Protocol):
+    """The checkpoints of a partition."""
+
+    def kept_spans(self) -> list[range]:
+        """The offsets of the first copies, as far as they are the same on both sides."""
 
 
 class Binding(NamedTuple):
@@ -356,6 +363,22 @@ def suspended_rules(state: Entries, move: str) -> dict[str, dict[str, str | None
 def ordinary_topics(state: Entries, move: str) -> set[str]:
     """The topics that a move has created, unless that was to keep offsets."""
     return {topic for (topic,) in state_of(state, TIME_RULES, move).keys() - state_of(state, PROMOTED, move).keys()}
+
+
+def kept_topics(state: Entries, move: str, copies: Mapping[TopicPartition, KeptSpans]) -> set[str]:
+    """The topics that a move has created to keep offsets. It may have made ordinary copies of others."""
+    marked = {topic for kind in (CREATING, PROMOTED) for (topic,) in state_of(state, kind, move)}
+    if not copiers_of(state, move)[0]:
+        return marked
+    # Earlier releases have not marked their topics.
+    same = {topic for (topic, _), known in copies.items() if known.kept_spans()} - ordinary_topics(state, move)
+    is_marking = bool(state_of(state, CREATING, move))
+    return marked | {topic for topic in same if not is_marking or binding_of(state, move, topic) is None}
+
+
+def moves_of(state: Entries, topic: str) -> set[str]:
+    """The moves that have begun a topic."""
+    return {key[1] for key in state if key[0] == SETTINGS and key[2] == topic}
 
 
 def history(state: Entries, move: str, topics: Collection[str], patterns: Collection[str], now_ms: int) -> list[str]:

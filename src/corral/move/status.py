@@ -15,6 +15,7 @@ from corral.kafka.copying.reading import ReadOptions, read_state, reading
 from corral.move.checkpoints.bindings import describe_conflict, read_conflicts
 from corral.move.checkpoints.topic import copied_until_of, read_progress
 from corral.move.copy.loop_prevention import LoopPrevention
+from corral.move.late_copies import describe_late
 from corral.move.losses import find_losses
 from corral.move.opposite import READERS
 from corral.move.own_losses import find_unbegun_losses
@@ -97,6 +98,7 @@ class Status:
         ends, hidden_offsets = await read_settled_ends(self._source, list(self.topics.values()), 0)
         maps = await read_progress(self._target, self._name)
         high_watermarks = await read_ends(self._source, self.topics.values(), committed=False)
+        problems.update(describe_late(self._state, self._name, self.topics, copied_until_of(maps)))
         rows = {topic: TopicStatus() for topic in self.topics}
         behind = {}
         for partition, (first, end) in ends.items():

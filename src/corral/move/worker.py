@@ -19,8 +19,9 @@ from corral.move.checkpoints.reports import accept_losses, write_report
 from corral.move.checkpoints.topic import SLOTS, create_progress_topic, record_format
 from corral.move.copy.copier import CopyContext
 from corral.move.copy.loop_prevention import LoopPrevention
+from corral.move.late_copies import describe_late
 from corral.move.refresh.deciding import decide, decide_deletions
-from corral.move.refresh.model import RunState
+from corral.move.refresh.model import NoTopicError, RunState
 from corral.move.refresh.observing import observe, observe_deleted, observe_lost_copies
 from corral.move.refresh.performing import Performer
 from corral.move.sharing import Shared, worker_name
@@ -55,6 +56,8 @@ class Worker:
         self._problem: str | None = None
         """Why the last refresh has failed."""
         self.counts = self._slots.counts
+        self.warnings: list[str] = []
+        """After :meth:`run`: what consumers at the target will notice, also from earlier runs."""
 
     @property
     def state(self) -> RunState:
@@ -111,18 +114,29 @@ class Worker:
             identities=performer.identities,
             max_bytes=performer.max_bytes,
             keeps_times=performer.time_rules.topics,
+            late_copies=performer.late_copies,
         )
         shared = None if zk is None else Shared(zk, move, target_id, self._slots.restart_changed, is_private=is_private)
         # The worker registers first, so that one that ends meanwhile leaves the timestamp rules suspended.
-        async with shared or nullcontext():
-            self._slots.sharing = shared or self._slots.sharing
-            await target.retry(self.refresh)
-            await self._work(context)
+        try:
+            async with shared or nullcontext():
+                self._slots.sharing = shared or self._slots.sharing
+                await target.retry(self.refresh)
+                await self._work(context)
+        except NoTopicError:
+            await self._restore_time_rules(shared)
+            raise
         # A broker takes the next batch also if the topic was created again, so no copier need have noticed that.
         await target.retry(lambda: self._drop_deleted(at_source=False))
+        await self._restore_time_rules(shared)
+        entries, _ = await target.call(read_state)
+        self._lost = describe_losses(entries, move, self._options.patterns)
+        self.warnings = describe_late(entries, move, self.state.topics)
+
+    async def _restore_time_rules(self, shared: Shared | None) -> None:
+        """Only the last worker does that, because the others still copy."""
         if shared is None or not await shared.has_workers():
-            await target.retry(performer.restore_time_rules)
-        self._lost = describe_losses((await target.call(read_state)).entries, move, self._options.patterns)
+            await self._target.retry(self._performer.restore_time_rules)
 
     async def refresh(self) -> None:
         """Prepare the target for what the source has now. Raises CopyError, ClientError."""

@@ -28,6 +28,7 @@ from corral.move.checkpoints.bindings import read_conflicts
 from corral.move.checkpoints.topic import read_progress
 from corral.move.cluster_metadata import MetadataCopy
 from corral.move.estimate import make_estimate
+from corral.move.late_copies import LateCopies
 from corral.move.plan import make_plan
 from corral.move.quotas import fetch_quotas
 from corral.move.refresh.model import RunOptions
@@ -178,6 +179,12 @@ def in_time(seconds: float) -> str:
     help="Go on without the records that earlier runs have named as deleted before they were copied.",
 )
 @click.option(
+    "--late-copies",
+    type=click.Choice([choice.value for choice in LateCopies]),
+    help="For a copy whose key has a newer record of another writer in a compacted topic: stop the partition, skip the"
+    " copy, or append it so that it wins. Later runs keep the choice.  [default: stop]",
+)
+@click.option(
     "--zookeeper",
     metavar="HOST:PORT,…",
     help="Share the work with all runs of this move that use the same coordination service.",
@@ -198,6 +205,7 @@ def run(
     refresh: float,
     keep_offsets: bool,
     accept_losses: bool,
+    late_copies: str | None,
     zookeeper: str | None,
     client_configuration: Path | None,
     wait: float,
@@ -220,6 +228,7 @@ def run(
         keeps_offsets=keep_offsets,
         wait_s=wait,
         accepts_losses=accept_losses,
+        late_copies=None if late_copies is None else LateCopies(late_copies),
     )
     worker = Worker(source, target, options)
     with copying_bar() as show:
@@ -227,7 +236,7 @@ def run(
         run_with(_run(worker, zookeeper, client_configuration, show), source, target)
     copied = sum(worker.counts.records.values())
     click.echo(f"{copied:,} record{'' if copied == 1 else 's'} copied")
-    report((), worker.missing())
+    report(worker.warnings, worker.missing())
 
 
 async def _run(

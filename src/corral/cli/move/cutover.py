@@ -13,7 +13,7 @@ from corral.cli.options import dry_run_option
 from corral.kafka.client.errors import ClientError
 from corral.kafka.copying.errors import CopyError
 from corral.move.cutover import Cutover
-from corral.move.cutover_decisions import NotYetError
+from corral.move.cutover_decisions import NO_OFFSET, NotYetError
 
 if TYPE_CHECKING:
     from corral.kafka.copying.client import CopyClient
@@ -34,8 +34,8 @@ if TYPE_CHECKING:
 @click.option(
     "--force",
     is_flag=True,
-    help="With --back: leave records behind that only the new cluster has. Otherwise: pass over records that cannot be"
-    " told from copies after an earlier release's promote.",
+    help="Move a group although it skips or repeats records; with --back, also if that leaves records behind which only"
+    " the new cluster has. Each case is named.",
 )
 @dry_run_option
 @two_clusters
@@ -65,6 +65,9 @@ async def cutover(
             topic, partition = step.partition
             if step.has_left:
                 click.echo(f"{group}: {topic}-{partition} has moved before, and is at {step.after}")
+                continue
+            if step.before == NO_OFFSET:
+                click.echo(f"{group}: {topic}-{partition} had no offset, and begins at {step.after}")
                 continue
             deleted = f"; {step.deleted} offsets before that were deleted there" if step.deleted else ""
             click.echo(f"{group}: {topic}-{partition} from {step.before} to {step.after}{deleted}")

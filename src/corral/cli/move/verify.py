@@ -30,7 +30,7 @@ def verify(source: CopyClient, target: CopyClient, patterns: tuple[str, ...], na
     errors = [] if scope.topics else [f"no topic of {source.address} matches"]
     errors += describe_absent(source.address, patterns, scope.topics)
     different = 0
-    for verdict in verify_topics(source, target, scope.topics, wait, scope.outrun) if scope.topics else ():
+    for verdict in verify_topics(source, target, scope, wait) if scope.topics else ():
         click.echo(verdict.text)
         report(verdict.warnings)
         different += not verdict.is_same

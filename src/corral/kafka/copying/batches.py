@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.records.batch import (
     HAS_DELETE_HORIZON,
+    HEADER_BYTES,
     LOG_APPEND_TIME,
     TRANSACTIONAL,
     BatchHeader,
@@ -23,11 +24,13 @@ from corral.kafka.records.batch import (
     read_records,
     set_producer,
 )
-from corral.kafka.records.compression import Codec
+from corral.kafka.records.budget import Budget
+from corral.kafka.records.compression import Codec, decompress_view
 from corral.kafka.records.fetched import AbortedTransactions, whole_batches
+from corral.kafka.records.summary import summarize
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Sequence
+    from collections.abc import Collection, Container, Iterable, Iterator, Sequence
 
 NO_LIMIT: Final = (1 << 31) - 1
 """The largest size and the largest offset delta that a batch can have."""
@@ -59,6 +62,18 @@ class Copied(NamedTuple):
         """The offset of each record at the source."""
         for first, length in self.sources:
             yield from range(first, first + length)
+
+    def records(self) -> Iterator[Record]:
+        """The records, with their offsets at the source. Raises ProtocolError."""
+        records = read_records(bytes(self.data), errors="surrogateescape")
+        return (record._replace(offset=offset) for offset, record in zip(self.offsets(), records, strict=True))
+
+    def oldest_ms(self) -> int:
+        """The smallest timestamp of the records. Raises ProtocolError."""
+        header, budget = BatchHeader.at(self.data), Budget()
+        plain = decompress_view(header.codec, memoryview(self.data)[HEADER_BYTES:], budget)
+        largest, smallest, *_ = summarize(plain, header.record_count, header.base_timestamp, budget)
+        return min(smallest, largest)
 
     def ranges(self, base_offset: int) -> Iterator[CopiedRange]:
         """Where the records are now, if the batch begins at an offset of the target."""
@@ -169,7 +184,20 @@ def _copy(group: list[tuple[BatchHeader, memoryview]], first: int, max_bytes: in
     ):
         yield Copied(bytearray(batch), count, ((header.base_offset, count),))
         return
-    for records, data in _fit(_records(group, first), Codec(header.codec), max_bytes, renumber=True):
+    yield from _renumbered(_records(group, first), Codec(header.codec), max_bytes)
+
+
+def without(batch: Copied, offsets: Container[int], max_bytes: int) -> Iterator[Copied]:
+    """Batches with the records of a batch, except those at these offsets of the source. Raises ProtocolError."""
+    if any(offset in offsets for offset in batch.offsets()):
+        kept = [record for record in batch.records() if record.offset not in offsets]
+        yield from _renumbered(kept, Codec(BatchHeader.at(batch.data).codec), max_bytes)
+    else:
+        yield batch
+
+
+def _renumbered(originals: list[Record], codec: Codec, max_bytes: int) -> Iterator[Copied]:
+    for records, data in _fit(originals, codec, max_bytes, renumber=True):
         sources: list[tuple[int, int]] = []
         for record in records:
             if sources and sources[-1][0] + sources[-1][1] == record.offset:

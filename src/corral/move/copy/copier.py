@@ -19,10 +19,12 @@ from corral.kafka.copying.inventory import PROGRESS_TOPIC
 from corral.kafka.copying.reading import ReadOptions, check_ends, reading
 from corral.kafka.protocol.partitions import EARLIEST, TopicPartition
 from corral.move.checkpoints.bindings import describe_conflict, find_contradictions
+from corral.move.checkpoints.ranges import OffsetMap
 from corral.move.checkpoints.reports import write_losses, write_outrun
 from corral.move.checkpoints.topic import checkpoint_batches, fetch_entries, maps_of
 from corral.move.checkpoints.writer import CheckpointWriter
 from corral.move.copy.loop_prevention import record_producer
+from corral.move.copy.other_writers import OtherWriters
 from corral.move.copy.writing import TimeRuleError, Writer
 from corral.move.state import Loss, Spans
 from corral.move.streams import without_purged
@@ -35,8 +37,8 @@ if TYPE_CHECKING:
     from corral.kafka.client.reading.fetch import Chunk, Reader
     from corral.kafka.copying.client import CopyClient
     from corral.kafka.copying.pace import Pace
-    from corral.move.checkpoints.ranges import OffsetMap
     from corral.move.copy.loop_prevention import LoopPrevention
+    from corral.move.late_copies import LateCopies
 
 _TRANSACTION_BYTES: Final = 64 << 20
 _TRANSACTION_S: Final = 1.0
@@ -62,11 +64,13 @@ class CopyContext:
     loop_prevention: LoopPrevention
     pace: Pace
     identities: Mapping[str, Identity]
-    """The topics of the source that the checkpoints belong to. The worker keeps this and the next two up to date."""
+    """The topics of the source that the checkpoints belong to. The worker keeps this and the next three up to date."""
     max_bytes: Mapping[str, int]
     """The largest batch that each topic accepts at the target."""
     keeps_times: Container[str]
     """The topics whose timestamp rules are suspended."""
+    late_copies: Mapping[str, LateCopies]
+    """What to do with them in each compacted topic."""
 
 
 @dataclass(slots=True)
@@ -181,8 +185,11 @@ class Copier:
             }
             self._checkpointed = done.keys() & wanted.keys()
             self._copies = {each: Spans().adding(known.target_spans()) for each, known in done.items()}
-            async with reading(context.source, self._positions, self._read_options()) as reader:
-                await self._write_all(writer, reader, checkpoints)
+            options = self._read_options()
+            with OtherWriters(context.source, client, context.name, context.late_copies, options) as others:
+                await others.begin({each: done.get(each, OffsetMap()) for each in wanted})
+                async with reading(context.source, self._positions, options) as reader:
+                    await self._write_all(writer, reader, checkpoints, others)
         finally:
             client.close()
             writer.close()
@@ -227,15 +234,17 @@ class Copier:
         for loss in losses:
             log.error("%s", loss)
 
-    async def _write_all(self, writer: Writer, reader: Reader[Copied], checkpoints: CheckpointWriter) -> None:
+    async def _write_all(
+        self, writer: Writer, reader: Reader[Copied], checkpoints: CheckpointWriter, others: OtherWriters
+    ) -> None:
         forget_at_s = 0.0
+        chunks: list[Chunk[Copied]] = []
         while not self._stopped.is_set() and not self._is_done():
             if self._context.target.now_s() >= forget_at_s:
                 await self._forget(checkpoints)
                 forget_at_s = self._context.target.now_s() + _FORGET_S
-            chunks = await self._next(reader)
-            if chunks:
-                await self._write(writer, reader, checkpoints, chunks)
+            if chunks := chunks or await self._next(reader):
+                chunks = await self._write(writer, reader, checkpoints, others, await self._screen(others, chunks))
             self.problem = None
 
     async def _next(self, reader: Reader[Copied]) -> list[Chunk[Copied]]:
@@ -244,6 +253,10 @@ class Copier:
             awaited = {each: position for each, position in self._positions.items() if position < until[each]}
             await check_ends(self._context.source, awaited)
         return chunks
+
+    async def _screen(self, others: OtherWriters, chunks: list[Chunk[Copied]]) -> list[Chunk[Copied]]:
+        """The chunks as the target may get them. Raises PartitionError for one that would do harm there."""
+        return await others.screen(chunks)
 
     async def _forget(self, checkpoints: CheckpointWriter) -> None:
         partitions = [partition for partition in checkpoints.partitions if partition in self._positions]
@@ -260,9 +273,15 @@ class Copier:
         )
 
     async def _write(
-        self, writer: Writer, reader: Reader[Copied], checkpoints: CheckpointWriter, chunks: list[Chunk[Copied]]
-    ) -> None:
-        """Copy records in one transaction, together with the progress."""
+        self,
+        writer: Writer,
+        reader: Reader[Copied],
+        checkpoints: CheckpointWriter,
+        others: OtherWriters,
+        chunks: list[Chunk[Copied]],
+    ) -> list[Chunk[Copied]]:
+        """Copy records in one transaction, together with the progress. Returns chunks that are left for the next."""
+        left: list[Chunk[Copied]] = []
         loop = asyncio.get_running_loop()
         deadline = loop.time() + _TRANSACTION_S
         positions: dict[TopicPartition, int] = {}
@@ -277,6 +296,7 @@ class Copier:
             ends |= {chunk.partition: chunk.end for chunk in chunks}
             if batches:
                 await writer.write(batches)
+                others.add_sent(batches)
                 for (topic, _), found in batches.items():
                     added = sum(len(batch.data) for batch in found)
                     sizes[topic] += added
@@ -285,10 +305,12 @@ class Copier:
                 break
             try:
                 chunks = await reader.next(_QUIET_S)
+                left, chunks = (chunks, []) if others.takes_long(chunks) else ([], await self._screen(others, chunks))
             except (ClientError, CopyError) as error:
                 # What was read is good, and consumers with read_uncommitted would get aborted copies twice.
                 failure, chunks = error, []
         copied = await writer.flush()
+        await others.confirm(copied)
         encoded = checkpoint_batches(checkpoints.add(copied, positions), self._context.target.wall_ms())
         progress = [Copied(data, count, ()) for data, count in encoded]
         await writer.write({TopicPartition(PROGRESS_TOPIC, self._slot): progress})
@@ -309,3 +331,4 @@ class Copier:
             self._copies[partition] = earlier.adding(spans)
         if failure is not None:
             raise failure
+        return left

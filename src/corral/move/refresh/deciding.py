@@ -12,14 +12,16 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.copying.errors import CopyError
 from corral.kafka.copying.inventory import describe_absent, describe_open
+from corral.move.late_copies import choice_entries, choice_of
 from corral.move.losses import lost_with, positions_of
 from corral.move.refresh.model import (
     Adopt,
+    ChooseLateCopies,
     Fail,
     FindLate,
     Log,
+    NoTopicError,
     PrepareTarget,
-    RestoreTimeRules,
     StoreEnded,
     StoreLosses,
     StorePatterns,
@@ -68,8 +70,7 @@ def decide(observed: Observed, state: RunState) -> list[Action]:
     deletions = _store_deleted(observed.entries, state, offsets.deleted, _watched_ends(observed, state))
     if state.options.once and not plan.topics:
         # Only a stored loss can be accepted.
-        actions += [*deletions, RestoreTimeRules()]
-        return [*actions, Fail(CopyError(f"no topic of {observed.source_address} matches"))]
+        return [*actions, *deletions, Fail(NoTopicError(f"no topic of {observed.source_address} matches"))]
 
     state = replace(
         state,
@@ -88,7 +89,7 @@ def decide(observed: Observed, state: RunState) -> list[Action]:
         Adopt(state),
     ]
     idle = {topic: now.name for topic, now in state.topics.items() if now is not TopicState.COPYING}
-    actions.append(PrepareTarget(plan.blocking(idle)))
+    actions += [PrepareTarget(plan.blocking(idle)), _choose_late_copies(observed, state)]
     return [*actions, *_begin_copying(observed, offsets, state, starts)]
 
 
@@ -237,6 +238,18 @@ def _store_fates(observed: Observed, state: RunState) -> Iterator[Action]:
     yield StoreEnded(open_topics(entries, move, promoted))
     losses = [loss for accepted in (False, True) for loss in losses_in(entries, move, same, accepted=accepted)]
     yield WithdrawLosses([loss for loss in losses if loss.kind == LOST_TOPIC])
+
+
+def _choose_late_copies(observed: Observed, state: RunState) -> ChooseLateCopies:
+    """Consumers keep the last value of each key if the topic is compacted on either side."""
+    plan, move, given = observed.plan, state.options.name, state.options.late_copies
+    compacted = {
+        name for topics in (plan.topics, plan.existing) for name, topic in topics.items() if topic.is_compacted
+    }
+    return ChooseLateCopies(
+        choice_entries(observed.entries, move, compacted, given) if given else {},
+        {topic: given or choice_of(observed.entries, move, topic) for topic in compacted},
+    )
 
 
 def _begin_copying(

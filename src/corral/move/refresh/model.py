@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
+from corral.kafka.copying.errors import CopyError
 from corral.kafka.copying.inventory import OPEN_WAIT_S
 
 if TYPE_CHECKING:
@@ -13,10 +14,15 @@ if TYPE_CHECKING:
 
     from corral.kafka.copying.move_state import Entries
     from corral.kafka.protocol.partitions import TopicPartition
+    from corral.move.late_copies import LateCopies
     from corral.move.own_start import OwnStart
     from corral.move.plan import Plan
     from corral.move.refresh.topic_states import TopicState
     from corral.move.state import Loss
+
+
+class NoTopicError(CopyError):
+    """A run with an end has nothing to copy."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +45,8 @@ class RunOptions:
     """With ``once``, how long to wait for open transactions at the source."""
     accepts_losses: bool = False
     """What earlier runs have lost of these topics is no error any more."""
+    late_copies: LateCopies | None = None
+    """What to do with them in compacted topics. None: what an earlier run was told."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,8 +161,11 @@ class PrepareTarget(NamedTuple):
     plan: Plan
 
 
-class RestoreTimeRules(NamedTuple):
-    """Put the suspended timestamp rules in force again."""
+class ChooseLateCopies(NamedTuple):
+    """Store these state records, and let the copiers follow the choice for each compacted topic."""
+
+    entries: Entries
+    choices: Mapping[str, LateCopies]
 
 
 class FindLate(NamedTuple):
@@ -173,6 +184,6 @@ Action: TypeAlias = (
     | StorePatterns
     | StoreEnded
     | PrepareTarget
-    | RestoreTimeRules
+    | ChooseLateCopies
     | FindLate
 )

@@ -18,18 +18,18 @@ from corral.move.checkpoints.reports import (
     write_patterns,
     write_starts,
 )
-from corral.move.checkpoints.topic import copied_until_of, fetch_progress, slot_of
+from corral.move.checkpoints.topic import copied_until_of, fetch_progress, slot_of, write_state
 from corral.move.copy.loop_prevention import LoopPrevention
 from corral.move.copy.time_rules import TimeRules
 from corral.move.following import Following
 from corral.move.plan import prepare_target
 from corral.move.refresh.model import (
     Adopt,
+    ChooseLateCopies,
     Fail,
     FindLate,
     Log,
     PrepareTarget,
-    RestoreTimeRules,
     StoreEnded,
     StoreLosses,
     StorePatterns,
@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from corral.kafka.admin.identity import Identity
     from corral.kafka.copying.client import CopyClient
     from corral.kafka.protocol.partitions import TopicPartition
+    from corral.move.late_copies import LateCopies
     from corral.move.plan import Plan
     from corral.move.refresh.model import Action, RunState
 
@@ -60,6 +61,7 @@ class Performer:
         self.state = state
         self.identities: dict[str, Identity] = {}
         self.max_bytes: dict[str, int] = {}
+        self.late_copies: dict[str, LateCopies] = {}
         self.time_rules = TimeRules(target, options.name)
         self.late: dict[str, str] = {}
         """A message for each promoted topic with records that the target lacks."""
@@ -96,8 +98,10 @@ class Performer:
                     await write_ended(target, move, action.topics, is_ended=action.is_ended)
                 case PrepareTarget():
                     await self._prepare_target(action.plan)
-                case RestoreTimeRules():
-                    await self.restore_time_rules()
+                case ChooseLateCopies():
+                    await write_state(target, action.entries)
+                    self.late_copies.clear()
+                    self.late_copies |= action.choices
                 case FindLate():
                     await self._find_late(action.ends)
                 case _:

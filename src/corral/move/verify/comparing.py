@@ -14,7 +14,7 @@ from itertools import zip_longest
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Container, Iterable, Iterator
+    from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 
     from corral.move.verify.consuming import Consumed
 
@@ -38,6 +38,10 @@ class Comparison:
     """Offsets of the target whose keys the source has deleted, ascending."""
     replaced: int = 0
     """Keys whose newest record of the source is followed by a later one at the target."""
+    overwritten: list[int] = field(default_factory=list)
+    """Offsets of the target whose records a late copy has replaced, although they are newer; ascending."""
+    skipped: int = 0
+    """Keys that have a newer record of another writer in place of the copy."""
     duplicates: int = 0
     is_reordered: bool = False
 
@@ -56,10 +60,10 @@ class Comparison:
         texts = [f"{span[0]} to {span[-1]}" if len(span) > 1 else str(span[0]) for span in self.missing[:_RANGES_SHOWN]]
         return ", ".join(texts) + (", and more" if len(self.missing) > _RANGES_SHOWN else "")
 
-    def describe_undeleted(self) -> str:
-        """The first offsets of undeleted keys."""
-        more = ", and more" if len(self.undeleted) > _RANGES_SHOWN else ""
-        return ", ".join(map(str, self.undeleted[:_RANGES_SHOWN])) + more
+
+def describe_offsets(offsets: Sequence[int]) -> str:
+    """The first of these offsets."""
+    return ", ".join(map(str, offsets[:_RANGES_SHOWN])) + (", and more" if len(offsets) > _RANGES_SHOWN else "")
 
 
 def compare_logs(source: Read, target: Read, *, has_deleted: bool) -> Comparison:
@@ -152,13 +156,22 @@ def _find_missing(source: Read, target: Read, *, has_deleted: bool) -> Compariso
 
 
 def compare_keys(
-    source: Read, target: Read, copies: Container[int] = (), later: Read | None = None, *, has_expired: bool = False
+    source: Read,
+    target: Read,
+    copies: Container[int] = (),
+    later: Read | None = None,
+    *,
+    has_expired: bool = False,
+    is_unseen: Callable[[int, int], bool] = lambda *_: False,
+    may_skip: bool = False,
 ) -> Comparison:
     """Whether the target has the newest record of each key, for a compacted topic: older ones may be gone anywhere.
 
     The target's records at the offsets ``copies`` came from the source, so it must still have their keys. It may have
     them among the ``later`` records, which came during the comparison and let compaction remove the older ones.
     ``has_expired``: retention has deleted the source's oldest records, and so may have removed keys, too.
+    ``is_unseen`` gets an offset of the target and one of the source; see :meth:`Writers.is_unseen`. With ``may_skip``,
+    a newer record of another writer can stand in for a copy.
     """
     newest: dict[bytes, Consumed] = {}
     keyless = _Keyless()
@@ -172,6 +185,7 @@ def compare_keys(
     replaced = set()
     expired_until = math.inf if has_expired else -1
     others: dict[bytes, int] = {}
+    late = _LateCopies(is_unseen)
     for copy in target():
         key = copy.key
         if key is None:
@@ -180,6 +194,8 @@ def compare_keys(
             continue
         record = newest.get(key)
         replaced.discard(key)
+        if record is not None:
+            late.add(key, record, copy)
         if record is None and copy.is_tombstone:
             others.pop(key, None)
         elif record is None:
@@ -197,6 +213,8 @@ def compare_keys(
             replaced.add(key)
         else:
             satisfied.discard(key)
+    skipped = late.newer.keys() - satisfied if may_skip else set()
+    satisfied |= skipped
     lacking = [record.offset for key, record in newest.items() if key not in satisfied]
     counted = sum(not record.is_tombstone or key not in satisfied for key, record in newest.items())
     absent = {key: offset for key, offset in others.items() if offset > expired_until and offset in copies}
@@ -207,8 +225,32 @@ def compare_keys(
     undeleted = sorted(absent.values())
     extra = len(others) - len(undeleted) + keyless.extra
     result = Comparison(counted + keyless.count, extra=extra, undeleted=undeleted, replaced=len(replaced))
+    result.overwritten, result.skipped = sorted(late.overwritten.values()), len(skipped)
     result.add_missing(sorted([*lacking, *keyless.missing()]))
     return result
+
+
+class _LateCopies:
+    """Finds the keys whose last record at the target is a copy, although another writer has a newer one before it."""
+
+    def __init__(self, is_unseen: Callable[[int, int], bool]) -> None:
+        self.newer: dict[bytes, int] = {}
+        """The offset of the other writer's record, while that is the last one of its key."""
+        self.overwritten: dict[bytes, int] = {}
+        self._passed: dict[bytes, int] = {}
+        self._is_unseen = is_unseen
+
+    def add(self, key: bytes, newest: Consumed, record: Consumed) -> None:
+        """Take the next record of the target, and the source's newest one with its key."""
+        self.newer.pop(key, None)
+        self.overwritten.pop(key, None)
+        if record.digest == newest.digest:
+            if key in self._passed:
+                self.overwritten[key] = self._passed[key]
+        elif record.timestamp >= newest.timestamp and self._is_unseen(record.offset, newest.offset):
+            self.newer[key] = self._passed[key] = record.offset
+            if record.value_digest is not None and record.value_digest == newest.value_digest:
+                del self._passed[key]
 
 
 class _Keyless:

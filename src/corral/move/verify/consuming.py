@@ -57,6 +57,7 @@ class Consumed(NamedTuple):
     is_tombstone: bool
     digest: int
     """Of timestamp, key, value and headers. Only comparable within this process."""
+    value_digest: int | None = None
 
 
 class PlainConsumer:
@@ -178,7 +179,7 @@ class PlainConsumer:
             headers = repr(error.__cause__ or error)
             self.with_unread_headers.add(partition)
         digest = hash((timestamp, key is None, key, value is None, value, headers))
-        return Consumed(message.offset() or 0, timestamp, key, value is None, digest)
+        return Consumed(message.offset() or 0, timestamp, key, value is None, digest, hash(value))
 
     def messages(self, partition: TopicPartition, offsets: range, *, is_compacted: bool) -> Iterator[Message]:
         """The records at these offsets. It ends only when the consumer has reached the last offset."""

@@ -12,11 +12,13 @@ from corral.kafka.copying.errors import PartitionError
 from corral.kafka.copying.inventory import read_topics
 from corral.kafka.copying.topic_settings import losses
 from corral.kafka.protocol.partitions import TopicPartition
+from corral.move.late_copies import LateCopies
 from corral.move.state import NEEDS_READ_COMMITTED
 from corral.move.verify.aborted import Gaps
-from corral.move.verify.comparing import compare_keys, compare_logs
+from corral.move.verify.comparing import compare_keys, compare_logs, describe_offsets
 from corral.move.verify.consuming import PlainConsumer
 from corral.move.verify.scope import check_distinct, returning_topics
+from corral.move.verify.writers import Writers
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterator, Mapping, Sequence
@@ -25,6 +27,7 @@ if TYPE_CHECKING:
     from corral.kafka.copying.inventory import Topic
     from corral.move.verify.comparing import Comparison
     from corral.move.verify.consuming import Consumed
+    from corral.move.verify.scope import Scope
 
 _WINDOW_PARTITIONS: Final = 500
 _WINDOW_OFFSETS: Final = 400_000
@@ -39,17 +42,9 @@ class Verdict(NamedTuple):
     warnings: tuple[str, ...] = ()
 
 
-def verify_topics(
-    source: CopyClient,
-    target: CopyClient,
-    topics: Mapping[str, Topic],
-    wait_s: float,
-    outrun: Mapping[TopicPartition, Container[int]],
-) -> Iterator[Verdict]:
-    """Compare each partition of these topics of the source. Raises ClientError, CopyError, KafkaException.
-
-    ``outrun`` has offsets of the target at which a key that the source lacks counts as a fault.
-    """
+def verify_topics(source: CopyClient, target: CopyClient, scope: Scope, wait_s: float) -> Iterator[Verdict]:
+    """Compare each partition of the source's topics in a scope. Raises ClientError, CopyError, KafkaException."""
+    topics, writers = scope.topics, Writers(source, target, wait_s)
     copies = run_with(read_topics(target, topics), target)
     run_with(check_distinct(source, target, copies), source, target)
     unordered = run_with(returning_topics(source, target, topics), source, target)
@@ -59,7 +54,7 @@ def verify_topics(
         PlainConsumer(target, wait_s) as theirs,
         PlainConsumer(target, 0, "read_uncommitted") as uncommitted,
     ):
-        verifier = _Verifier(source, target, ours, theirs, uncommitted, topics, copies, outrun, unordered)
+        verifier = _Verifier(source, target, ours, theirs, uncommitted, scope, copies, unordered, writers)
         done = 0
         while done < len(partitions):
             verdicts = verifier.verify_some(partitions[done : done + _WINDOW_PARTITIONS])
@@ -74,11 +69,11 @@ class _Verifier:
     ours: PlainConsumer
     theirs: PlainConsumer
     uncommitted: PlainConsumer
-    topics: Mapping[str, Topic]
+    scope: Scope
     copies: Mapping[str, Topic]
-    outrun: Mapping[TopicPartition, Container[int]]
     unordered: Container[str]
     """Topics that are copied in both directions, so that each cluster has its own order of the records."""
+    writers: Writers
 
     def verify_some(self, partitions: Sequence[TopicPartition]) -> list[Verdict]:
         """Compare the first of these partitions: as many as fit into memory together, or one of any size."""
@@ -119,7 +114,7 @@ class _Verifier:
         if (copy := self.copies.get(partition.topic)) is None:
             return
         if partition.partition == 0:
-            yield from _warnings(self.topics[partition.topic], copy)
+            yield from _warnings(self.scope.topics[partition.topic], copy)
         count = last = 0
         try:
             for span in gaps.spans():
@@ -135,7 +130,7 @@ class _Verifier:
             )
 
     def _compare(self, partition: TopicPartition, gaps: Gaps) -> Comparison:
-        topic, copy, ours = self.topics[partition.topic], self.copies.get(partition.topic), self.ours
+        topic, copy, ours = self.scope.topics[partition.topic], self.copies.get(partition.topic), self.ours
         (offsets, _), (copied, hidden) = ours.offsets(partition), self._copied(partition)
         read_source = partial(ours.records, partition, offsets, is_compacted=topic.is_compacted)
 
@@ -151,7 +146,13 @@ class _Verifier:
             return compare_logs(read_source, read_target, has_deleted=offsets.start > 0)
         has_expired = offsets.start > 0 and "delete" in topic.all_settings["cleanup.policy"]
         return compare_keys(
-            read_source, read_target, self.outrun.get(partition, ()), read_later, has_expired=has_expired
+            read_source,
+            read_target,
+            self.scope.outrun.get(partition, ()),
+            read_later,
+            has_expired=has_expired,
+            is_unseen=partial(self.writers.is_unseen, partition),
+            may_skip=self.scope.late_copies[partition.topic] is LateCopies.SKIP,
         )
 
     def _verify(self, partition: TopicPartition, gaps: Gaps) -> Verdict:
@@ -159,7 +160,8 @@ class _Verifier:
         copy, needs_order = self.copies.get(partition.topic), partition.topic not in self.unordered
         result = self._compare(partition, gaps)
         faults = [] if self._exists(partition) else ["the target does not have this partition"]
-        faults += _faults(result, needs_order=needs_order)
+        may_overwrite = self.scope.late_copies[partition.topic] is LateCopies.APPEND
+        faults += _faults(result, needs_order=needs_order, may_overwrite=may_overwrite)
         if hidden:
             faults.append(f"an open transaction at the source hides offsets {hidden[0]} to {hidden[-1]}")
         remarks = []
@@ -169,6 +171,10 @@ class _Verifier:
             remarks.append("headers are not compared in records with a header name that is not UTF-8")
         if result.replaced:
             remarks.append(f"{result.replaced} keys have later records at the target")
+        if result.skipped:
+            remarks.append(f"{result.skipped} keys have newer records of another writer in place of their copies")
+        if result.overwritten and may_overwrite:
+            remarks.append(f"copies have replaced newer records of {len(result.overwritten)} keys, as chosen")
         if result.is_reordered and not needs_order:
             remarks.append("in another order, as after copying in both directions")
         if result.missing and copied.start:
@@ -191,14 +197,19 @@ def _warnings(topic: Topic, copy: Topic) -> Iterator[str]:
         )
 
 
-def _faults(result: Comparison, *, needs_order: bool) -> Iterator[str]:
+def _faults(result: Comparison, *, needs_order: bool, may_overwrite: bool) -> Iterator[str]:
     if result.missing:
         yield f"the target lacks {result.missing_count}, at the source's offsets {result.describe_missing()}"
     if result.undeleted:
         yield (
             f"the target keeps {len(result.undeleted)} keys that the source has deleted, at its own offsets"
-            f" {result.describe_undeleted()}: their tombstones expired before they were copied, so delete them there,"
-            " unless the target's own producers wrote them"
+            f" {describe_offsets(result.undeleted)}: their tombstones expired before they were copied, so delete"
+            " them there, unless the target's own producers wrote them"
+        )
+    if result.overwritten and not may_overwrite:
+        yield (
+            f"late copies have replaced newer records of {len(result.overwritten)} keys, at the target's offsets"
+            f" {describe_offsets(result.overwritten)}: write those again before compaction removes them"
         )
     if result.duplicates:
         yield f"the target has {result.duplicates} duplicates"

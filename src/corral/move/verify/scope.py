@@ -22,6 +22,7 @@ from corral.kafka.copying.inventory import (
 from corral.kafka.copying.move_state import STATE_PARTITION, decode_state
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import TopicPartition
+from corral.move.late_copies import LateCopies, choice_of, describe_late
 from corral.move.losses import find_losses
 from corral.move.own_losses import Readers, find_unbegun_losses
 from corral.move.state import (
@@ -55,12 +56,14 @@ class Scope(NamedTuple):
     outrun: dict[TopicPartition, Spans]
     """Where a key that only the target has is a fault; see :func:`outrun_copies`."""
     state: Entries
+    late_copies: dict[str, LateCopies]
+    """What the user has chosen for each topic."""
 
 
 async def read_scope(source: CopyClient, target: CopyClient, move: str, patterns: Sequence[str] | None) -> Scope:
     """The topics that match; without patterns, those that the runs were given. Raises ClientError, CopyError."""
     topics = await read_topics(source, patterns or ["*"])
-    state, errors = await _try_state(target)
+    state, errors = await try_state(target)
     warnings = await describe_unseen(source, patterns or patterns_in(state, move) or ["*"])
     if patterns is None:
         absent = {name for name in patterns_in(state, move) if not is_glob(name)} - topics.keys()
@@ -82,7 +85,10 @@ async def read_scope(source: CopyClient, target: CopyClient, move: str, patterns
         if topics and is_glob(pattern) and not any(fnmatchcase(name, pattern) for name in topics)
     ]
     warnings = [*history(state, move, topics, patterns or ["*"], target.wall_ms()), *warnings]
-    return Scope(topics, warnings, errors, outrun_copies(state, move), state)
+    moves = {topic: name for name, given in moves_with(state, move, topics).items() for topic in given}
+    warnings += [line for name in sorted({*moves.values()}) for line in describe_late(state, name, topics)]
+    choices = {topic: choice_of(state, moves[topic], topic) for topic in topics}
+    return Scope(topics, warnings, errors, outrun_copies(state, move), state, choices)
 
 
 async def read_losses(
@@ -102,9 +108,9 @@ async def read_losses(
     moves = {move: ["*"]} if is_all_own else moves_with(state, move, patterns or ["*"])
     newer: Entries = {}
 
-    async def read_checkpoints(name: str) -> dict[TopicPartition, int]:
+    async def read_positions(name: str) -> dict[TopicPartition, int]:
         positions: dict[TopicPartition, int] = {}
-        for key, value in await _read_records(target, range(STATE_PARTITION), wait_s):
+        for key, value in await read_checkpoints(target, wait_s):
             owner, topic, index, _ = json.loads(key or b"")
             if owner == name and value:
                 partition = TopicPartition(topic, index)
@@ -116,7 +122,7 @@ async def read_losses(
 
     unbegun = scope.topics.keys() - taken_topics(state)
     returning = await returning_topics(source, target, unbegun) if unbegun else ()
-    read = Readers(_read_state, lambda cluster: _read_records(cluster, range(STATE_PARTITION), wait_s))
+    read = Readers(_read_state, partial(read_checkpoints, wait_s=wait_s))
     own = await find_unbegun_losses(source, target, state, returning, read)
     for loss in own:
         if loss.kind == UNPROVEN:
@@ -124,7 +130,7 @@ async def read_losses(
     errors = []
     for name, topics in moves.items():
         found = await find_losses(
-            source, target, state, name, topics, partial(read_checkpoints, name), partial(_read_state, source)
+            source, target, state, name, topics, partial(read_positions, name), partial(_read_state, source)
         )
         errors += describe_losses(newer or state, name, topics, [*found, *own] if name == move else found)
     return errors
@@ -143,12 +149,12 @@ async def check_distinct(source: CopyClient, target: CopyClient, topics: Collect
 async def returning_topics(source: CopyClient, target: CopyClient, topics: Collection[str]) -> set[str]:
     """Those of the topics that a move copies from the target to the source. Raises ClientError."""
     # Without the state, the comparison is stricter.
-    state, _ = await _try_state(source)
+    state, _ = await try_state(source)
     given = topics_given_at(state, topics, (await read_cluster(target)).cluster_id)
     return {topic for names in given.values() for topic in names}
 
 
-async def _try_state(cluster: CopyClient) -> tuple[Entries, list[str]]:
+async def try_state(cluster: CopyClient) -> tuple[Entries, list[str]]:
     """The state, or none and an error. A cluster that no move has written to has none, which is no error."""
     from confluent_kafka import KafkaException
 
@@ -166,6 +172,11 @@ async def _read_state(cluster: CopyClient) -> Entries:
     if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
         raise CopyError(f"this user lacks the ACL Read on {PROGRESS_TOPIC} at {cluster.address}")
     return decode_state(await _read_records(cluster, [STATE_PARTITION], 0), cluster.address)
+
+
+async def read_checkpoints(cluster: CopyClient, wait_s: float) -> Iterable[tuple[bytes | None, bytes | None]]:
+    """The newest value of each checkpoint's key. Raises ClientError, CopyError, KafkaException."""
+    return await _read_records(cluster, range(STATE_PARTITION), wait_s)
 
 
 async def _read_records(

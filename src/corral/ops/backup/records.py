@@ -20,7 +20,7 @@ from corral.kafka.copying.reading import ReadOptions, check_ends, reading
 from corral.kafka.copying.topic_settings import batch_limit
 from corral.kafka.protocol.partitions import LATEST, TopicPartition
 from corral.kafka.protocol.primitives import ProtocolError
-from corral.kafka.records.batch import HEADER_BYTES, BatchHeader, read_records, scan_records
+from corral.kafka.records.batch import HEADER_BYTES, BatchHeader, scan_records
 from corral.kafka.records.compression import decompress
 from corral.kafka.records.fetched import whole_batches
 from corral.ops.backup.archive import BATCHES, DELETED, PLAIN_BATCHES, BackupError, RecordObject
@@ -147,7 +147,7 @@ class PartitionSaver:
         """The saved records, each with its offset."""
         for stored in self._saved:
             for batch in prepare_batches(stored, load_batches(self._archive, stored), NO_LIMIT):
-                yield from zip(batch.offsets(), read_records(bytes(batch.data), errors="surrogateescape"), strict=True)
+                yield from ((record.offset, record) for record in batch.records())
 
     def _may_lack_tombstones(self, read_ms: int) -> bool:
         """Whether compaction has had the time to remove the tombstones of records that were read then."""

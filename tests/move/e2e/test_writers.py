@@ -1,0 +1,266 @@
+"""A topic with a second writer: late copies, and groups that would skip or repeat records."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from corral.kafka.admin.group_offsets import fetch_group_offsets
+from corral.kafka.admin.groups import Group, GroupType
+from corral.move.copy import other_writers
+from corral.move.copy.time_rules import TimeRules
+from corral.move.copy.writing import Writer
+from corral.move.sharing import Shared
+from corral.testing import Broker, Server
+from tests.support.cli.recommendations import follow
+from tests.support.kafka.random_cluster import MONTH_AGO_MS, call, command, create_group, delete_records
+from tests.support.move.virtual import Producer, virtual_commands
+
+COMPACTED = {"cleanup_policy": "compact"}
+
+
+@pytest.fixture
+def brokers(world):
+    with virtual_commands(), Broker(log_retention_ms=-1) as source, Broker(log_retention_ms=-1) as target:
+        yield source, target
+
+
+@pytest.fixture
+def move(brokers, caplog):
+    def move(*arguments, status=0, back=False, name="move"):
+        source, target = brokers[::-1] if back else brokers
+        caplog.clear()
+        ends = ["--from", source.address, "--to", target.address, "--name", name]
+        return command("move", *arguments, *ends, status=status) + caplog.text
+
+    return move
+
+
+def write(broker, words, topic="t", partition=0, producer=None):
+    """Each word is a key and a digit, which is the value and the time. With a - the record is a tombstone."""
+    producer = producer or Producer(broker)
+    for word in words.split():
+        producer.produce(topic, None if "-" in word else word[1], word[0], partition, MONTH_AGO_MS + int(word[1]))
+    producer.flush()
+
+
+def table(broker):
+    values = {record.key.decode(): record.value for record in broker.records("t")}
+    return " ".join(f"{key}{value.decode()}" for key, value in sorted(values.items()) if value is not None)
+
+
+def offsets(broker, group):
+    stored = call(broker, fetch_group_offsets, [Group(group, GroupType.CLASSIC)]).complete()[group]
+    return {partition: row.offset for partition, row in stored.items()}
+
+
+def move_producers_early(brokers, move, **settings):
+    source, target = brokers
+    source.create_topic("t", **settings)
+    write(source, "a1 b1 c1")
+    move("run", "--once")
+    write(source, "a2 b2 c2")
+    write(target, "a3 b3-")
+
+
+@pytest.mark.parametrize("few_offsets", [0, 1000])
+def test_a_late_copy_does_not_replace_a_newer_value(brokers, move, monkeypatch, few_offsets):
+    monkeypatch.setattr(other_writers, "_FEW_OFFSETS", few_offsets)
+    source, target = brokers
+    move_producers_early(brokers, move, **COMPACTED)
+    refusal = move("run", "--once", status=1)
+    assert "t-0: the copy of offset 3 would replace a newer record of another writer" in refusal
+    assert table(target) == "a3 c1"
+    assert "t-0: the copy of offset 3" in move("status")
+    assert "the target lacks 3" in move("verify", status=1)
+    follow(refusal, "move run", ["--once", "--from", source.address, "--to", target.address])
+    assert table(target) == "a3 c2"
+    assert "2 keys have newer records of another writer" in move("verify")
+    assert "would replace" not in move("status")
+    # The choice stays.
+    write(source, "a2 d2")
+    assert "t-0: late copies are left out" in move("run", "--once")
+    assert table(target) == "a3 c2 d2"
+
+
+def test_verify_finds_newer_values_that_copies_have_replaced(brokers, move):
+    move_producers_early(brokers, move, **COMPACTED)
+    assert "t-0: copies follow a newer record" in move("run", "--once", "--late-copies", "append")
+    assert table(brokers[1]) == "a2 b2 c2"
+    assert "copies have replaced newer records of 2 keys, as chosen" in move("verify")
+    move("run", "--once", "--late-copies", "stop")
+    assert "replaced newer records of 2 keys, at the target's offsets 4, 5" in move("verify", status=1)
+    write(brokers[1], "a3 b3-")
+    move("verify")
+
+
+@pytest.mark.parametrize("few_offsets", [0, 1000])
+def test_late_copies_in_another_topic_are_named(brokers, move, monkeypatch, few_offsets):
+    monkeypatch.setattr(other_writers, "_FEW_OFFSETS", few_offsets)
+    move_producers_early(brokers, move)
+    for arguments in (("run", "--once"), ("status",), ("verify",), ("run", "--once")):
+        assert "Warning: t-0: copies follow a newer record of another writer" in move(*arguments)
+
+
+@pytest.mark.parametrize("settings", [{}, COMPACTED])
+def test_a_record_that_another_writer_slips_in_is_found(brokers, move, monkeypatch, settings):
+    source, target = brokers
+    source.create_topic("t", **settings)
+    write(source, "a1")
+    send = Writer.write
+
+    async def write_second(writer, batches):
+        monkeypatch.setattr(Writer, "write", send)
+        await asyncio.to_thread(write, target, "a2")
+        await send(writer, batches)
+
+    monkeypatch.setattr(Writer, "write", write_second)
+    assert "a newer record of another writer" in move("run", "--once", status=int(bool(settings)))
+    assert table(target) == ("a2" if settings else "a1")
+
+
+@pytest.mark.parametrize(
+    ("there", "here", "result"),
+    [("b5", "a1", "a1 b5"), ("a1", "a2", "a2"), ("a1 a2", "a1 a2", "a2"), ("a2", "a1 a3", "a3")],
+    ids=["other keys", "older", "restored first", "replaced at the source"],
+)
+def test_a_second_writer_that_loses_nothing_does_not_stop_a_run(brokers, move, there, here, result):
+    for broker, words in zip(brokers, (here, there), strict=True):
+        broker.create_topic("t", **COMPACTED)
+        write(broker, words)
+    move("run", "--once")
+    move("verify")
+    assert table(brokers[1]) == result
+
+
+def test_an_aborted_record_of_another_writer_does_not_count(brokers, move):
+    for broker in brokers:
+        broker.create_topic("t", **COMPACTED)
+    producer = Producer(brokers[1], "other")
+    write(brokers[1], "a2", producer=producer)
+    write(brokers[0], "a1")
+    move("run", "--once", status=1)
+    producer.abort_transaction()
+    move("run", "--once")
+    assert table(brokers[1]) == "a1"
+
+
+def test_timestamps_need_not_ascend_with_one_writer_at_a_time(brokers, move):
+    source, target = brokers
+    source.create_topic("t", **COMPACTED)
+    for words in ("a5", "a4"):
+        write(source, words)
+        assert "newer" not in move("run", "--once") + move("verify")
+    write(target, "a3")
+    assert "newer" not in move("run", "--once", back=True) + move("verify", back=True)
+    assert table(source) == "a3"
+
+
+@pytest.mark.parametrize("has_kept_topic", [False, True])
+def test_a_group_does_not_pass_records_before_the_first_copy(brokers, move, has_kept_topic):
+    source, target = brokers
+    if has_kept_topic:
+        source.create_topic("kept")
+        write(source, "a1", "kept")
+        move("run", "--once", "--keep-offsets", "--topic", "kept")
+    for broker in brokers:
+        broker.create_topic("t")
+    write(source, "a1 a2 a3 a4")
+    write(target, "x1 x2 x3")
+    create_group(source, "classic", "g", ("t", 0), 2)
+    move("run", "--once", "--topic", "t")
+    message = "g skips what another writer has put before the first copy"
+    assert message in move("cutover", "g", status=1)
+    assert not offsets(target, "g")
+    assert message in move("cutover", "g", "--force")
+    assert offsets(target, "g") == {("t", 0): 5}
+    assert "if you copy them back later" in move("cutover", "g", "--back")
+    assert message not in move("cutover", "g")
+
+
+def test_the_groups_of_merged_clusters_move_with_a_warning(brokers, move):
+    source, target = brokers
+    with Broker() as other:
+        for broker in (source, other):
+            broker.create_topic("t", retention_ms=-1)
+            write(broker, "a1 a2")
+        command("move", "run", "--once", "--from", other.address, "--to", target.address, "--name", "other")
+    create_group(source, "classic", "g", ("t", 0), 1)
+    move("run", "--once")
+    assert "g skips what another writer" in move("cutover", "g")
+
+
+@pytest.mark.parametrize("settings", [{}, COMPACTED])
+def test_a_group_that_repeats_records_is_named(brokers, move, settings):
+    source, target = brokers
+    source.create_topic("t", **settings)
+    move("run", "--once")
+    write(target, "x1")
+    write(source, "a2")
+    move("run", "--once")
+    create_group(source, "classic", "g", ("t", 0), 1)
+    assert "g reads records again" in move("cutover", "g", status=int(bool(settings)))
+    assert bool(offsets(target, "g")) != bool(settings)
+
+
+def test_a_group_that_has_read_on_at_the_target_is_not_set_back_silently(brokers, move):
+    source, target = brokers
+    source.create_topic("t")
+    write(source, "a1 a2 a3")
+    move("run", "--once")
+    create_group(source, "classic", "g", ("t", 0), 1)
+    create_group(target, "classic", "g", ("t", 0), 3)
+    assert "reads records again that it has read there, in t-0 from offset 1" in move("cutover", "g")
+
+
+def test_a_group_does_not_skip_what_only_the_target_has_deleted(brokers, move):
+    source, target = brokers
+    source.create_topic("t")
+    write(source, "a1 a2 a3")
+    move("run", "--once")
+    create_group(source, "classic", "g", ("t", 0), 1)
+    delete_records(target, ("t", 0), 2)
+    assert "still has in t-0 from offset 1" in move("cutover", "g", status=1)
+    delete_records(source, ("t", 0), 2)
+    assert "from 1 to 2" in move("cutover", "g")
+
+
+def test_a_partition_without_an_offset_gets_one(brokers, move):
+    source, target = brokers
+    source.create_topic("t", 3)
+    write(source, "a1", partition=1)
+    move("run", "--once")
+    create_group(source, "classic", "g", ("t", 0), 0)
+    assert "g has no offset in t-1: it begins at the first record" in move("cutover", "g")
+    assert offsets(target, "g") == {("t", 0): 0, ("t", 1): 0, ("t", 2): 0}
+
+
+def test_a_returning_group_is_told_what_the_old_cluster_lacks(brokers, move):
+    source, target = brokers
+    for topic in "tu":
+        source.create_topic(topic)
+    move("run", "--once")
+    create_group(target, "classic", "g", ("t", 0), 0)
+    assert "lacks" not in move("cutover", "g", "--back", "--dry-run")
+    write(target, "a1", "u")
+    assert "topics in which g has no offset, in u-0" in move("cutover", "g", "--back", "--dry-run")
+    write(target, "a1 a2")
+    create_group(target, "classic", "g", ("t", 0), 1)
+    forced = move("cutover", "g", "--back", "--dry-run", "--force")
+    assert "has not read all records of t-0" in forced
+    assert "it reads them again" in forced
+    move("run", "--once", back=True)
+    assert "lacks" not in move("cutover", "g", "--back", "--dry-run")
+    write(target, "a3")
+    assert "lacks records that g has not read, such as in t-0" in move("cutover", "g", "--back")
+
+
+@pytest.mark.parametrize("has_workers", [False, True])
+def test_a_run_without_a_topic_leaves_time_rules_to_other_workers(move, monkeypatch, has_workers):
+    restored = []
+    monkeypatch.setattr(Shared, "has_workers", lambda _: asyncio.sleep(0, has_workers))
+    monkeypatch.setattr(TimeRules, "restore", lambda *_: asyncio.sleep(0, restored.append(True)))
+    with Server() as server:
+        assert "no topic of" in move("run", "--once", "--zookeeper", server.address, status=1)
+    assert bool(restored) != has_workers

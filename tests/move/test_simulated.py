@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import subprocess
 import sys
@@ -12,19 +13,21 @@ import pytest
 from corral.kafka.admin.identity import Identity
 from corral.kafka.client.reading import fetch
 from corral.kafka.copying import group_offsets, inventory
-from corral.move import aborted_copies, cutover, cutover_decisions, worker
-from corral.move.copy import copier, loop_prevention, time_rules, writing
+from corral.move import aborted_copies, cutover, cutover_decisions, cutover_risks, schemas, worker
+from corral.move.copy import copier, loop_prevention, other_writers, time_rules, writing
 from corral.move.refresh import deciding
 from corral.move.refresh.model import Adopt
 from corral.ops.backup import appending, archive, records, restoring
+from corral.registry.copying import checking
 from corral.simulation.move.applications import REPLACED, STAMPED, TRIMMED
 from corral.simulation.move.clusters import Scenario
-from corral.simulation.move.run import draw_scenario, simulate
+from corral.simulation.move.run import draw_operator, draw_scenario, simulate
 
 MOVE = Scenario()
 CALM = Scenario(faults=False, rounds=3)
 DELETION = Scenario(rounds=0, deletions=2)
 BACKUP = Scenario(is_backup=True, rounds=4)
+OPERATOR = Scenario(faults=False, steps=30)
 
 
 def slow(*values):
@@ -38,6 +41,11 @@ def soak(*values):
 @pytest.mark.parametrize("seed", [2, *map(slow, range(3, 7)), *map(soak, range(7, 120))])
 def test_nothing_goes_wrong(seed):
     assert not simulate(seed, draw_scenario(seed)).violations
+
+
+@pytest.mark.parametrize("seed", [*map(slow, range(4)), *map(soak, range(4, 120))])
+def test_every_order_of_the_steps_is_safe(seed):
+    assert not simulate(seed, draw_operator(seed)).violations
 
 
 @pytest.mark.slow
@@ -142,6 +150,41 @@ def backups_overwrite_each_other(patch):
     patch.setattr(archive.Archive, "create", lambda *given: create(*given) or not archive.Archive.put(*given))
 
 
+def late_copies_win(patch):
+    patch.setattr(other_writers, "_is_late", lambda *_: False)
+
+
+def late_copies_are_not_named(patch):
+    patch.setattr(other_writers.OtherWriters, "_check_order", nothing)
+
+
+def cutover_passes_records_before_the_first_copy(patch):
+    patch.setattr(
+        cutover,
+        "risks_of",
+        lambda *given: [each for each in cutover_risks.risks_of(*given) if each.harm.name != "OLDER"],
+    )
+
+
+def cutover_sets_a_group_back_silently(patch):
+    for module in (cutover_decisions, cutover_risks):
+        patch.setattr(module, "created_partitions", lambda observed, _: {*observed.entering.copies})
+    patch.setattr(cutover_risks, "_repeated", lambda *_: ())
+
+
+def a_move_ignores_schemas(patch):
+    patch.setattr(schemas.SchemaGuard, "screen", nothing)
+
+
+def a_restore_ignores_schemas(patch):
+    patch.setattr(restoring, "judge", lambda *_: asyncio.sleep(0, checking.Findings()))
+    patch.setattr(restoring, "judge_and_register", restoring.judge)
+
+
+def a_move_appends_to_any_registry(patch):
+    patch.setattr(schemas, "read_collision", lambda *_: asyncio.sleep(0))
+
+
 @pytest.mark.parametrize(
     ("bug", "scenario", "invariant"),
     [
@@ -163,6 +206,13 @@ def backups_overwrite_each_other(patch):
         slow(restore_replaces_timestamps, replace(BACKUP, topics=(STAMPED,)), "Faithful"),
         slow(backup_hides_deleted_offsets, replace(BACKUP, topics=(TRIMMED,)), "Accounted"),
         slow(backups_overwrite_each_other, replace(BACKUP, overlaps=True), ""),
+        slow(late_copies_win, OPERATOR, "Newest"),
+        soak(late_copies_are_not_named, OPERATOR, "Order"),
+        soak(cutover_passes_records_before_the_first_copy, OPERATOR, "Group"),
+        soak(cutover_sets_a_group_back_silently, OPERATOR, "Group"),
+        soak(a_move_ignores_schemas, OPERATOR, "Readable"),
+        soak(a_restore_ignores_schemas, OPERATOR, "Readable"),
+        soak(a_move_appends_to_any_registry, OPERATOR, "Registry"),
     ],
 )
 def test_a_planted_bug_is_found(monkeypatch, bug, scenario, invariant):

@@ -66,6 +66,7 @@ def _print_invariants(context: click.Context, _option: click.Parameter, is_asked
 @click.option("--kafka", is_flag=True, help="Simulate brokers with Kafka clients, and their coordination service.")
 @click.option("--kraft", is_flag=True, help="With --kafka: nodes of Kafka 4, whose controllers replace the service.")
 @click.option("--move", is_flag=True, help="Simulate a move, or a backup and its restore, between two clusters.")
+@click.option("--operator", is_flag=True, help="With --move: an operator takes the steps in a random order.")
 @click.option("--registries", "registry", is_flag=True, help="Simulate three schema registries on one cluster.")
 @click.option(
     "--brokers", type=click.IntRange(1, 9), help="With --kafka, --move or --registries.  [default: random, 1 to 5]"
@@ -104,6 +105,7 @@ def simulate(
     kafka: bool,
     kraft: bool,
     move: bool,
+    operator: bool,
     registry: bool,
     brokers: int | None,
     runs: int | None,
@@ -138,6 +140,9 @@ def simulate(
     if mode and (servers, observers, clients) != (None, None, None):
         raise click.UsageError(f"--servers, --observers and --clients do not go with --{mode}")
     with_brokers = _with_brokers(brokers, kafka=kafka, kraft=kraft, move=move, registry=registry)
+    if operator and not move:
+        raise click.UsageError("--operator needs --move")
+    with_brokers = partial(with_brokers, operator=True) if operator else with_brokers
     given: Given = {"seconds": minutes * 60, "faults": faults}
     if servers is not None:
         given["servers"] = servers
@@ -218,7 +223,7 @@ def _options(verdict: Verdict | BrokerVerdict | MoveVerdict) -> str:
     if isinstance(verdict, RegistryVerdict):
         return f"--registries --brokers {verdict.scenario.brokers}"
     if isinstance(verdict, MoveVerdict):
-        return f"--move --brokers {verdict.scenario.brokers}"
+        return f"--move{' --operator' if verdict.scenario.steps else ''} --brokers {verdict.scenario.brokers}"
     if not isinstance(verdict, Verdict):
         return f"--kafka{' --kraft' if verdict.scenario.kraft else ''} --brokers {verdict.scenario.brokers}"
     scenario = verdict.scenario

@@ -21,7 +21,6 @@ from corral.move.checkpoints.ranges import OffsetMap
 from corral.move.checkpoints.topic import copied_until_of, read_progress
 from corral.move.copy.loop_prevention import LoopPrevention, moves_from
 from corral.move.cutover_decisions import (
-    NO_OFFSET,
     Evidence,
     Observed,
     Side,
@@ -238,7 +237,7 @@ class Cutover:
         if new:
             await commit(self.entering, group, {step.partition: step.after for step in new})
             # The record of a topic replaces the earlier one, so it names the partitions that have moved before, too.
-            offsets = {step.partition: step.before for step in steps if step.before != NO_OFFSET}
+            offsets = {step.partition: step.before for step in steps if not step.is_first}
             await write_cutover_offsets(self._target, self._name, group.name, offsets, back=self._is_back)
 
 

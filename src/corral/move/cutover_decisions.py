@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.state import Loss
 
-NO_OFFSET: Final = -1
 _PARTITIONS_SHOWN: Final = 5
 
 
@@ -36,7 +35,7 @@ class Step(NamedTuple):
 
     partition: TopicPartition
     before: int
-    """Its offset in the cluster that it leaves, or NO_OFFSET."""
+    """Its offset in the cluster that it leaves."""
     after: int
     deleted: int
     """Offsets that the group has not read, and that the entered cluster has deleted already."""
@@ -44,6 +43,8 @@ class Step(NamedTuple):
     """An earlier command has moved it, and the group has read nothing since then in the cluster that it left."""
     is_ahead: bool = False
     """The group has read own records of the left cluster. It gets them again if a move back copies them later."""
+    is_first: bool = False
+    """The group has no offset in the cluster that it leaves, so it goes on at the first record."""
 
 
 class Side(NamedTuple):
@@ -210,7 +211,11 @@ def first_steps(observed: Observed, evidence: Evidence) -> tuple[list[Step], lis
     name, entering = observed.group.name, observed.entering
     partitions = [each for each in observed.without_offset if each not in observed.entered_offsets]
     copied = {*entering.copies, *observed.leaving.copies} & entering.ends.keys()
-    steps = [Step(each, NO_OFFSET, entering.ends[each][0], 0) for each in partitions if each in copied]
+    steps = [
+        Step(each, observed.leaving.ends[each][0], entering.ends[each][0], 0, is_first=True)
+        for each in partitions
+        if each in copied
+    ]
     filled = [each for each in partitions if evidence.high_watermarks[each] > observed.leaving.ends[each][0]]
     warnings = []
     if begun := [each for each in filled if each in copied]:

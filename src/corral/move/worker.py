@@ -24,6 +24,8 @@ from corral.move.refresh.deciding import decide, decide_deletions
 from corral.move.refresh.model import NoTopicError, RunState
 from corral.move.refresh.observing import observe, observe_deleted, observe_lost_copies
 from corral.move.refresh.performing import Performer
+from corral.move.refresh.topic_states import TopicState
+from corral.move.schemas import SchemaGuard
 from corral.move.sharing import Shared, worker_name
 from corral.move.slots import Slots
 from corral.move.state import REPORT_S, Report, describe_accepted, describe_losses, describe_unproven, losses_in
@@ -50,7 +52,8 @@ class Worker:
         self._options = options
         self._name = name or worker_name()
         self._slots = Slots(state)
-        self._performer = Performer(source, target, state, self._slots.assign)
+        self._schemas = SchemaGuard(source, target, options.registries)
+        self._performer = Performer(source, target, state, self._adopt)
         self._lost: list[str] = []
         """Messages about what this run, an earlier one or another worker has lost."""
         self._problem: str | None = None
@@ -63,6 +66,10 @@ class Worker:
     def state(self) -> RunState:
         """What the last refresh has decided."""
         return self._performer.state
+
+    def _adopt(self, state: RunState) -> None:
+        self._schemas.expect({topic for topic, now in state.topics.items() if now is TopicState.COPYING})
+        self._slots.assign(state)
 
     def left(self) -> int | None:
         """About how many records this worker has yet to copy. None: it does not know yet."""
@@ -115,6 +122,7 @@ class Worker:
             max_bytes=performer.max_bytes,
             keeps_times=performer.time_rules.topics,
             late_copies=performer.late_copies,
+            schemas=self._schemas,
         )
         shared = None if zk is None else Shared(zk, move, target_id, self._slots.restart_changed, is_private=is_private)
         # The worker registers first, so that one that ends meanwhile leaves the timestamp rules suspended.
@@ -141,7 +149,7 @@ class Worker:
     async def refresh(self) -> None:
         """Prepare the target for what the source has now. Raises CopyError, ClientError."""
         fetched_ends = {partition: offsets.stop for partition, offsets in self.counts.left.items()}
-        observed = await observe(self._source, self._target, self.state, fetched_ends)
+        observed = await observe(self._source, self._target, self.state, fetched_ends, self._schemas)
         await self._performer.perform(decide(observed, self.state))
 
     async def _drop_deleted(self, *, at_source: bool) -> None:

@@ -22,6 +22,15 @@ TRANSACTIONS_HINT: Final = (
 _POLICY: Final = "cleanup.policy"
 
 
+def topic_configs(replicas: int) -> dict[str, str]:
+    """The configs of a new topic."""
+    return {
+        _POLICY: "compact",
+        "unclean.leader.election.enable": "false",
+        "min.insync.replicas": "2" if replicas > 2 else "1",
+    }
+
+
 async def create_if_missing(client: KafkaClient, name: str, replicas: int, transactional_id: str) -> None:
     """``replicas`` is lowered to the number of brokers. Raises ClientError."""
     if (await client.metadata([name])).topics[0].error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
@@ -32,12 +41,7 @@ async def create_if_missing(client: KafkaClient, name: str, replicas: int, trans
     except BrokerError as error:
         raise error.about(transactional_id, TRANSACTIONS_HINT if error.is_retriable else "") from None
     replicas = min(replicas, len((await client.metadata()).brokers))
-    configs = {
-        _POLICY: "compact",
-        "unclean.leader.election.enable": "false",
-        "min.insync.replicas": "2" if replicas > 2 else "1",
-    }
-    _, errors = (await create_topics(client, {name: NewTopic(1, replicas, configs)})).split()
+    _, errors = (await create_topics(client, {name: NewTopic(1, replicas, topic_configs(replicas))})).split()
     if not errors:
         log.info("created the topic %s with replication factor %d", name, replicas)
     elif errors[name].code != ErrorCode.TOPIC_ALREADY_EXISTS:

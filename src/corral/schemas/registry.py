@@ -151,6 +151,30 @@ def read_by_id(registry: str, number: int) -> dict[str, Any]:
     return {**_ask_registry(registry, f"schemas/ids/{number}", UnknownSchemaError), "id": number}
 
 
+def read_schema(registry: str, number: SchemaId) -> dict[str, Any]:
+    """The ``schema``, ``schemaType`` and ``references`` of an id or a GUID. Raises SchemaUnavailableError."""
+    return _ask_registry(
+        registry, f"schemas/{'ids' if isinstance(number, int) else 'guids'}/{number}", UnknownSchemaError
+    )
+
+
+def list_usages(registry: str, number: int) -> list[Any]:
+    """Each ``subject`` and ``version`` with an id, if the registry tells them. Raises SchemaUnavailableError."""
+    try:
+        return _request(registry, f"schemas/ids/{number}/versions?deleted=true", UnknownSchemaError, None, list)
+    except UnknownSchemaError:
+        return []
+
+
+def read_referenced(registry: str, subject: str, version: int) -> dict[str, Any]:
+    """As :func:`read_version`. A soft-deleted version still belongs to the schemas that refer to it."""
+    path = f"{_subject_path(subject)}/versions/{version}"
+    try:
+        return _ask_registry(registry, path, UnknownSchemaError)
+    except UnknownSchemaError:
+        return _ask_registry(registry, f"{path}?deleted=true", UnknownSchemaError)
+
+
 def read_compatibility(registry: str, subject: str) -> str | None:
     """The compatibility level that applies to a subject; None if the registry does not tell it."""
     path = f"config/{urllib.parse.quote(subject, safe='')}?defaultToGlobal=true"
@@ -174,8 +198,7 @@ def _registered(response: dict[str, Any]) -> Registered:
 
 def load_schema(registry: str, number: SchemaId, view: View = View.DISPLAY) -> Schema:
     """The schema with an id or a GUID. Raises SchemaUnavailableError."""
-    path = f"schemas/{'ids' if isinstance(number, int) else 'guids'}/{number}"
-    response = _ask_registry(registry, path, UnknownSchemaError)
+    response = read_schema(registry, number)
     kind = str(response.get("schemaType", "AVRO"))
     text = str(response.get("schema", ""))
     if kind == "JSON":
@@ -206,12 +229,11 @@ def _load_references(registry: str, schema: dict[str, Any], texts: dict[str, str
         visited.add(name)
         if len(visited) > _REFERENCES_MAX:
             raise SchemaError(f"it has more than {_REFERENCES_MAX} references")
-        # A soft-deleted version still belongs to the schemas that refer to it.
-        path = f"{_subject_path(str(reference['subject']))}/versions/{int(reference['version'])}"
         try:
-            response = _ask_registry(registry, path, UnknownSchemaError)
-        except UnknownSchemaError:
-            response = _ask_registry(registry, f"{path}?deleted=true", SchemaUnavailableError)
+            response = read_referenced(registry, str(reference["subject"]), int(reference["version"]))
+        except UnknownSchemaError as error:
+            # The record's own id is known.
+            raise SchemaUnavailableError(str(error)) from None
         _load_references(registry, response, texts, visited)
         texts[name] = str(response.get("schema", ""))
 

@@ -11,6 +11,7 @@ import click
 from corral.cli.combinations import given_options
 from corral.cli.messaging.cluster import cluster_options, explain_errors
 from corral.cli.move.clusters import wait_option
+from corral.cli.move.registries import registry_options
 from corral.cli.options import client_configuration_option, parse_settings
 from corral.cli.output import INCOMPLETE, printable, report_errors
 from corral.cli.progress import progress
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from corral.cli.messaging.cluster import Cluster
+    from corral.registry.copying.checking import RegistryOptions
 
 
 _PATHS_SHOWN: Final = 10
@@ -70,6 +72,7 @@ def _parse_acl(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> l
 @client_configuration_option
 @cluster_options
 @click.option("--topic", "topics", multiple=True, metavar="NAME", help="Only this topic; may be given several times.")
+@registry_options(target=False)
 @wait_option
 def backup(
     cluster: Cluster,
@@ -77,6 +80,7 @@ def backup(
     coordination: str | None,
     client_configuration: Path | None,
     topics: tuple[str, ...],
+    registries: RegistryOptions,
     wait: float,
 ) -> None:
     """Save the znodes of a coordination service, and the topics and groups of brokers, while clients go on working.
@@ -91,10 +95,11 @@ def backup(
     service = None if coordination is None else Service(coordination, client_configuration)
     with report_errors(*_ERRORS), explain_errors(cluster):
         clients = [_client(cluster)] if has_topics else []
-        job = Backup(destination, next(iter(clients), None), service, topics)
+        job = Backup(destination, next(iter(clients), None), service, topics, registries)
         run_with(job.begin(wait), *clients)
         plan = job.plan
         _print_warnings(job.warnings)
+        job.warnings.clear()
         if job.znode_count is not None:
             click.echo(f"Read {job.znode_count} znodes.")
         if job.is_continued:
@@ -103,6 +108,9 @@ def backup(
             run_with(job.save_records(advance), *clients)
         with progress("checking", job.offset_count, is_alone=True) as advance:
             records, missing = job.finish(advance)
+    _print_warnings(job.warnings)
+    if job.schema_count:
+        click.echo(f"Saved the schemas that the records use: {job.schema_count}.")
     if plan.has_topics:
         click.echo(
             f"Saved {records} records. Topics: {len(plan.topics)}; groups with their offsets: {len(plan.groups)}."
@@ -141,6 +149,7 @@ def backup(
     callback=_parse_acl,
     help="The ACL for znodes whose password hashes the backup lacks; may be given several times.",
 )
+@registry_options(source=False, registers=True)
 @click.option("--resume", is_flag=True, help="Go on with topics that an interrupted restore has begun.")
 @click.option("--dry-run", is_flag=True, help="Only show what would change.")
 @click.option("--yes", is_flag=True, help="Do not ask.")
@@ -153,6 +162,7 @@ def restore(
     overwrite: bool,
     settings: dict[str, str],
     acl: list[Acl],
+    registries: RegistryOptions,
     resume: bool,
     dry_run: bool,
     yes: bool,
@@ -184,10 +194,11 @@ def restore(
         missing = [] if znodes is None else znodes.missing(has_acl=bool(acl))
         if chosen:
             target = _client(cluster)
-            job = TopicRestore(archive, target, chosen, plan.groups, settings)
+            job = TopicRestore(archive, target, chosen, plan.groups, settings, registries)
             run_with(job.prepare(resume=resume), target)
             with progress("checking", total, is_alone=True) as advance:
                 job.check(advance)
+            run_with(job.compare_schemas(), target)
             _preview(job)
             missing += [message for topic in job.topics for message in topic.contents.missing] + job.missing
 
@@ -229,6 +240,8 @@ def _preview(job: TopicRestore) -> None:
         name = topic.saved.name
         verb = "go on with" if name in job.existing else "create"
         click.echo(f"  {verb} topic {name}: {topic.new.partitions} partitions, up to {topic.contents.records} records")
+    for schema in job.added_schemas:
+        click.echo(f"  register {printable(schema)}")
     for group in job.groups:
         click.echo(f"  commit the offsets of group {printable(group.name)}")
     _print_warnings(job.warnings)

@@ -14,6 +14,7 @@ from corral.cli.move.clusters import ALL_TOPICS, MOVE, report, two_clusters, wai
 from corral.cli.move.cutover import cutover
 from corral.cli.move.progress import copying_bar
 from corral.cli.move.promote import promote
+from corral.cli.move.registries import registry_options
 from corral.cli.move.verify import verify
 from corral.cli.options import client_configuration_option, json_option, log_level_option
 from corral.cli.output import print_json, print_rows
@@ -32,6 +33,7 @@ from corral.move.late_copies import LateCopies
 from corral.move.plan import make_plan
 from corral.move.quotas import fetch_quotas
 from corral.move.refresh.model import RunOptions
+from corral.move.schemas import SchemaGuard
 from corral.move.state import NEEDS_READ_COMMITTED, begun_topics, suspended_rules
 from corral.move.status import Status
 from corral.move.worker import Worker
@@ -43,6 +45,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from corral.kafka.copying.client import CopyClient
+    from corral.registry.copying.checking import RegistryOptions
 
 _SHOW_S: Final = 1.0
 _MINUTE_S: Final = 60
@@ -68,13 +71,27 @@ move.add_command(verify)
 
 @move.command()
 @json_option
+@registry_options(registers=True)
 @two_clusters
-async def plan(source: CopyClient, target: CopyClient, patterns: tuple[str, ...], name: str, as_json: bool) -> None:
+async def plan(
+    source: CopyClient,
+    target: CopyClient,
+    patterns: tuple[str, ...],
+    name: str,
+    as_json: bool,
+    registries: RegistryOptions,
+) -> None:
     """Say what moves, how much it is and how long it takes, and what does not move. Nothing is changed."""
     entries, _ = await target.call(read_state)
     begun = begun_topics(entries, name) | {topic for topic, _ in await read_progress(target, name)}
     found = await make_plan(source, target, patterns, begun=begun, created=suspended_rules(entries, name))
     found.obstacles |= await read_conflicts(source, target, name, found.topics)
+    schemas = SchemaGuard(source, target, registries)
+    found.obstacles |= await schemas.find_obstacles(found.topics)
+    schemas.expect(found.topics.keys() - found.obstacles.keys())
+    findings = await schemas.survey(found.ends)
+    found.obstacles |= findings.errors
+    found.warnings += findings.warnings
     inherited = {
         topic: {key: value for key, value in new.configs.items() if key not in found.topics[topic].settings}
         for topic, new in found.new.items()
@@ -113,6 +130,7 @@ async def plan(source: CopyClient, target: CopyClient, patterns: tuple[str, ...]
                 "groups": sorted(groups),
                 "rights": None if acls is None else len(acls),
                 "quotas": None if quotas is None else len(quotas),
+                "schemas_to_register": findings.added,
                 "seconds": seconds,
                 "warnings": found.warnings,
                 "obstacles": found.obstacles,
@@ -132,6 +150,8 @@ async def plan(source: CopyClient, target: CopyClient, patterns: tuple[str, ...]
     click.echo(f"Groups that can move: {', '.join(groups) or 'none'}")
     click.echo(f"ACLs to copy: {no_acls if acls is None else len(acls)}")
     click.echo(f"Quotas to copy: {'this user may not see them' if quotas is None else len(quotas)}")
+    if registries.registers:
+        click.echo(f"Schemas to register: {', '.join(findings.added) or 'none'}")
     click.echo(complete_advice(_NOT_COPIED))
     click.echo(
         f"Unless it keeps offsets, an interrupted run leaves aborted copies at the target: {NEEDS_READ_COMMITTED}."
@@ -190,6 +210,7 @@ def in_time(seconds: float) -> str:
     help="Share the work with all runs of this move that use the same coordination service.",
 )
 @client_configuration_option
+@registry_options(registers=True)
 @wait_option
 @log_level_option()
 @two_clusters
@@ -206,6 +227,7 @@ def run(
     keep_offsets: bool,
     accept_losses: bool,
     late_copies: str | None,
+    registries: RegistryOptions,
     zookeeper: str | None,
     client_configuration: Path | None,
     wait: float,
@@ -229,6 +251,7 @@ def run(
         wait_s=wait,
         accepts_losses=accept_losses,
         late_copies=None if late_copies is None else LateCopies(late_copies),
+        registries=registries,
     )
     worker = Worker(source, target, options)
     with copying_bar() as show:

@@ -13,7 +13,7 @@ from corral.cli.options import dry_run_option
 from corral.kafka.client.errors import ClientError
 from corral.kafka.copying.errors import CopyError
 from corral.move.cutover import Cutover
-from corral.move.cutover_decisions import NO_OFFSET, NotYetError
+from corral.move.cutover_decisions import NotYetError
 
 if TYPE_CHECKING:
     from corral.kafka.copying.client import CopyClient
@@ -65,9 +65,6 @@ async def cutover(
             topic, partition = step.partition
             if step.has_left:
                 click.echo(f"{group}: {topic}-{partition} has moved before, and is at {step.after}")
-                continue
-            if step.before == NO_OFFSET:
-                click.echo(f"{group}: {topic}-{partition} had no offset, and begins at {step.after}")
                 continue
             deleted = f"; {step.deleted} offsets before that were deleted there" if step.deleted else ""
             click.echo(f"{group}: {topic}-{partition} from {step.before} to {step.after}{deleted}")

@@ -17,6 +17,7 @@ from corral.move.checkpoints.topic import SLOTS, fetch_progress, write_state
 from corral.move.copy.loop_prevention import moves_from
 from corral.move.state import BINDING, Binding, binding_of
 from corral.system import timeouts
+from corral.system.settings.registry import DEFAULT_TOPIC as SCHEMAS_TOPIC
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
@@ -80,6 +81,11 @@ async def find_conflicts(
 
 def describe_conflict(topic: str, reason: str) -> str:
     """A message with the next step."""
+    if topic == SCHEMAS_TOPIC:
+        return (
+            f"{topic} cannot continue from its checkpoints: {reason}. Leave it out with --topic, and let"
+            " --register-schemas add the schemas that the other topics use"
+        )
     return (
         f"{topic} cannot continue from its checkpoints: {reason}. To copy it from the beginning, make sure that"
         " the target does not have the old copy, and begin another move with --name"

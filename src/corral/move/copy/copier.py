@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.admin.identity import fetch_identities
 from corral.kafka.client.client import TIMEOUT_S
-from corral.kafka.client.errors import ClientError
+from corral.kafka.client.errors import ClientError, UnavailableError
 from corral.kafka.client.reading.events import ReadError
 from corral.kafka.copying.batches import Copied
 from corral.kafka.copying.errors import CopyError, PartitionError
@@ -31,7 +31,7 @@ from corral.move.streams import without_purged
 from corral.system.backoff import Backoff
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Mapping
+    from collections.abc import Container, Iterable, Mapping
 
     from corral.kafka.admin.identity import Identity
     from corral.kafka.client.reading.fetch import Chunk, Reader
@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from corral.kafka.copying.pace import Pace
     from corral.move.copy.loop_prevention import LoopPrevention
     from corral.move.late_copies import LateCopies
+    from corral.move.schemas import SchemaGuard
 
 _TRANSACTION_BYTES: Final = 64 << 20
 _TRANSACTION_S: Final = 1.0
@@ -71,6 +72,7 @@ class CopyContext:
     """The topics whose timestamp rules are suspended."""
     late_copies: Mapping[str, LateCopies]
     """What to do with them in each compacted topic."""
+    schemas: SchemaGuard
 
 
 @dataclass(slots=True)
@@ -256,7 +258,16 @@ class Copier:
 
     async def _screen(self, others: OtherWriters, chunks: list[Chunk[Copied]]) -> list[Chunk[Copied]]:
         """The chunks as the target may get them. Raises PartitionError for one that would do harm there."""
+        await self._context.schemas.screen(chunks)
         return await others.screen(chunks)
+
+    async def _confirm_registry(self, partitions: Iterable[TopicPartition]) -> None:
+        """The target's registry may have given out an id since the chunks were screened."""
+        try:
+            await self._context.schemas.check_registry(partitions)
+        except PartitionError as error:
+            # The next attempt aborts this transaction, and then refuses the same records.
+            raise UnavailableError(str(error)) from None
 
     async def _forget(self, checkpoints: CheckpointWriter) -> None:
         partitions = [partition for partition in checkpoints.partitions if partition in self._positions]
@@ -311,6 +322,7 @@ class Copier:
                 failure, chunks = error, []
         copied = await writer.flush()
         await others.confirm(copied)
+        await self._confirm_registry(copied)
         encoded = checkpoint_batches(checkpoints.add(copied, positions), self._context.target.wall_ms())
         progress = [Copied(data, count, ()) for data, count in encoded]
         await writer.write({TopicPartition(PROGRESS_TOPIC, self._slot): progress})

@@ -61,6 +61,7 @@ class SameOffsetsCopier(Copier):
                 while not self.is_stopped and not self._is_done():
                     chunks = await self._next(reader)
                     if chunks:
+                        await context.schemas.screen(chunks)
                         await self._write_in_order(client, chunks)
                     self.problem = None
 

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from corral.kafka.copying.errors import CopyError
 from corral.kafka.copying.inventory import OPEN_WAIT_S
+from corral.registry.copying.checking import RegistryOptions
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -47,6 +48,7 @@ class RunOptions:
     """What earlier runs have lost of these topics is no error any more."""
     late_copies: LateCopies | None = None
     """What to do with them in compacted topics. None: what an earlier run was told."""
+    registries: RegistryOptions = field(default_factory=RegistryOptions)
 
 
 @dataclass(frozen=True, slots=True)

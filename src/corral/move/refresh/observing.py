@@ -27,10 +27,15 @@ if TYPE_CHECKING:
     from corral.kafka.copying.move_state import Entries
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.refresh.model import RunState
+    from corral.move.schemas import SchemaGuard
 
 
 async def observe(
-    source: CopyClient, target: CopyClient, state: RunState, fetched_ends: Mapping[TopicPartition, int]
+    source: CopyClient,
+    target: CopyClient,
+    state: RunState,
+    fetched_ends: Mapping[TopicPartition, int],
+    schemas: SchemaGuard,
 ) -> Observed:
     """Read the topics, and then the offsets that their states call for."""
     move = state.options.name
@@ -38,6 +43,7 @@ async def observe(
     entries, _ = await read_state(target)
     begun, created = begun_topics(entries, move) | {topic for topic, _ in maps}, suspended_rules(entries, move)
     plan = await make_plan(source, target, state.options.patterns, begun=begun, created=created)
+    plan.obstacles |= await schemas.find_obstacles(plan.topics)
     observed = Observed(source.now_s(), source.address, entries, plan, copied_until_of(maps), fetched_ends=fetched_ends)
     if refusal(observed, state):
         return observed

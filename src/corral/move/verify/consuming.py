@@ -17,6 +17,7 @@ from corral.kafka.client.librdkafka import make_consumer
 from corral.kafka.copying.client import run_with
 from corral.kafka.copying.errors import PartitionError
 from corral.kafka.protocol.partitions import LATEST, TopicPartition
+from corral.registry.copying.sightings import Depth
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping
@@ -24,10 +25,13 @@ if TYPE_CHECKING:
     from confluent_kafka import Consumer, Message
 
     from corral.kafka.copying.client import CopyClient
+    from corral.registry.copying.sightings import Sightings
 
 
 _POLL_S: Final = 0.02
 _POLL_RECORDS: Final = 2000
+_SAMPLED_EVERY: Final = 101
+"""Offsets. A prime, so that records which take turns with markers or with each other are all met."""
 _MAX_TIMESTAMP: Final = -3
 """In ListOffsets: the record with the largest timestamp (KIP-734)."""
 STALL_S: Final = 120.0
@@ -63,8 +67,13 @@ class Consumed(NamedTuple):
 class PlainConsumer:
     """Use it with ``with``. Methods raise PartitionError, ClientError, KafkaException."""
 
-    def __init__(self, cluster: CopyClient, wait_s: float, isolation: str = "read_committed") -> None:
-        """``wait_s`` is how long to wait for open transactions."""
+    def __init__(
+        self, cluster: CopyClient, wait_s: float, isolation: str = "read_committed", sightings: Sightings | None = None
+    ) -> None:
+        """``wait_s`` is how long to wait for open transactions. ``sightings`` gets the compared records."""
+        self._sightings = None if sightings is None or sightings.depth is Depth.NONE else sightings
+        self._sighted_every = _SAMPLED_EVERY if sightings is not None and sightings.depth is Depth.SAMPLE else 1
+        self._sighted_partition: TopicPartition | None = None
         self._cluster = cluster
         self._wait_s = wait_s
         self._isolation = isolation
@@ -172,14 +181,18 @@ class PlainConsumer:
         key, value, (kind, timestamp) = message.key(), message.value(), message.timestamp()
         # Messages of magic 0 have no timestamp, and their copies have -1.
         timestamp = timestamp if kind else -1
+        pairs, offset = None, message.offset() or 0
         try:
-            headers = repr(_HEADERS(message))
+            headers = repr(pairs := _HEADERS(message))
         except (SystemError, UnicodeDecodeError) as error:
             # A name is not UTF-8. The error has that name, which is then compared.
             headers = repr(error.__cause__ or error)
             self.with_unread_headers.add(partition)
         digest = hash((timestamp, key is None, key, value is None, value, headers))
-        return Consumed(message.offset() or 0, timestamp, key, value is None, digest, hash(value))
+        if self._sightings and (not offset % self._sighted_every or partition is not self._sighted_partition):
+            self._sighted_partition = partition
+            self._sightings.add_record(partition.topic, key, value, pairs)
+        return Consumed(offset, timestamp, key, value is None, digest, hash(value))
 
     def messages(self, partition: TopicPartition, offsets: range, *, is_compacted: bool) -> Iterator[Message]:
         """The records at these offsets. It ends only when the consumer has reached the last offset."""

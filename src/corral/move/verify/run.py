@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from corral.move.verify.comparing import Comparison
     from corral.move.verify.consuming import Consumed
     from corral.move.verify.scope import Scope
+    from corral.registry.copying.sightings import Sightings
 
 _WINDOW_PARTITIONS: Final = 500
 _WINDOW_OFFSETS: Final = 400_000
@@ -42,15 +43,20 @@ class Verdict(NamedTuple):
     warnings: tuple[str, ...] = ()
 
 
-def verify_topics(source: CopyClient, target: CopyClient, scope: Scope, wait_s: float) -> Iterator[Verdict]:
-    """Compare each partition of the source's topics in a scope. Raises ClientError, CopyError, KafkaException."""
+def verify_topics(
+    source: CopyClient, target: CopyClient, scope: Scope, wait_s: float, sightings: Sightings
+) -> Iterator[Verdict]:
+    """Compare each partition of the source's topics in a scope. Raises ClientError, CopyError, KafkaException.
+
+    ``sightings`` gets the source's records.
+    """
     topics, writers = scope.topics, Writers(source, target, wait_s)
     copies = run_with(read_topics(target, topics), target)
     run_with(check_distinct(source, target, copies), source, target)
     unordered = run_with(returning_topics(source, target, topics), source, target)
     partitions = [TopicPartition(name, index) for name, topic in topics.items() for index in range(topic.partitions)]
     with (
-        PlainConsumer(source, wait_s) as ours,
+        PlainConsumer(source, wait_s, sightings=sightings) as ours,
         PlainConsumer(target, wait_s) as theirs,
         PlainConsumer(target, 0, "read_uncommitted") as uncommitted,
     ):

@@ -38,7 +38,11 @@ class Appender:
     So the partition's end offset tells how many records an interrupted restore has written.
     """
 
-    def __init__(self, target: CopyClient, partition: TopicPartition, max_bytes: int, *, is_compacted: bool) -> None:
+    def __init__(
+        self, target: CopyClient, partition: TopicPartition, max_bytes: int, remedy: str, *, is_compacted: bool
+    ) -> None:
+        """``remedy`` says what to do about a partition that cannot be continued."""
+        self._remedy = remedy
         self._client = target.another()
         self._partition = partition
         self._name = f"{partition} at {target.address}"
@@ -108,8 +112,7 @@ class Appender:
                         self._absent.add(record.key)
                 if is_other:
                     raise BackupError(
-                        f"{self._name} has other records than the backup, first at offset {offset}: delete the topic,"
-                        " and restore again"
+                        f"{self._name} has other records than the backup, first at offset {offset}: {self._remedy}"
                     )
 
     async def _is_hidden(self, offset: int) -> bool:
@@ -120,7 +123,7 @@ class Appender:
         if self._absent:
             raise BackupError(
                 f"{self._name} lacks records of the backup, and --resume cannot tell whether a restore wrote them"
-                " before compaction removed them: leave the topic out with --topic, or delete it and restore again"
+                f" before compaction removed them: leave the topic out with --topic, or {self._remedy}"
             )
 
     async def _append(self, batches: Sequence[Copied]) -> None:
@@ -152,7 +155,5 @@ class Appender:
                 error = BackupError if result.error_code in REFUSED else UnavailableError
                 raise error(f"cannot write to {self._name}: {BrokerError(result.error_code, result.error_message)}")
             if not result.error_code and result.base_offset != offset:
-                raise BackupError(
-                    f"another client writes to {self._name}: stop it, delete the topic, and restore again"
-                )
+                raise BackupError(f"another client writes to {self._name}: stop it, {self._remedy}")
             offset += batch.record_count

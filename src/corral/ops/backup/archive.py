@@ -5,6 +5,7 @@
     plan.json                                         what is to be saved; written first
     changes/NUMBER.json                               a further attempt has begun, or the plan of a topic has changed
     znodes.jsonl.gz                                   as `corral shell export` writes it
+    schemas.json                                      the schemas that the records use, as a registry stores them
     records/TOPIC/PARTITION/FIRST-NEXT.batches.zst    record batches in Kafka's format, with their old offsets
     records/TOPIC/PARTITION/FIRST-NEXT.batches        the same, not compressed as a whole; only format 1 writes these
     records/TOPIC/PARTITION/FIRST-NEXT.deleted        empty: the broker deleted these offsets before they were saved
@@ -42,6 +43,7 @@ if TYPE_CHECKING:
 PLAN: Final = "plan.json"
 COMPLETE: Final = "complete.json"
 ZNODES: Final = "znodes.jsonl.gz"
+SCHEMAS: Final = "schemas.json"
 BATCHES: Final = "batches.zst"
 PLAIN_BATCHES: Final = "batches"
 DELETED: Final = "deleted"

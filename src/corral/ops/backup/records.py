@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from corral.kafka.records.batch import Record
     from corral.ops.backup.archive import Archive, RecordingArchive
     from corral.ops.backup.plan import StoredPlan, Topic
+    from corral.registry.copying.sightings import Sightings
 
 _OBJECT_BYTES: Final = 32 << 20
 _WAIT_S: Final = 1.0
@@ -269,12 +270,14 @@ def inspect_topic(
     objects: Mapping[TopicPartition, Sequence[RecordObject]],
     settings: Mapping[str, str],
     advance: Callable[[int], None],
+    sightings: Sightings,
     *,
     parses: bool,
 ) -> Contents:
     """Read a topic as a restore into a topic with these settings does, and account for each planned offset.
 
-    ``parses``: also walk the records in each batch, as the broker will. Raises BackupError, StoreError.
+    ``sightings`` gets the batches. ``parses``: also walk the records in each batch, as the broker will.
+    Raises BackupError, StoreError.
     """
     contents = Contents()
     for partition, (position, end) in enumerate(topic.partitions):
@@ -286,7 +289,7 @@ def inspect_topic(
                 span = f"{stored.offsets.start} to {position - 1}"
                 contents.missing.append(f"{topic.name}-{partition}: offsets {span} were deleted before they were saved")
             for batch in prepare_batches(stored, load_batches(archive, stored), batch_limit(settings)):
-                _inspect_batch(contents, stored, batch, parses=parses)
+                _inspect_batch(contents, stored, batch, sightings, parses=parses)
             advance(len(stored.offsets))
         if position != end:
             raise BackupError(f"the backup is damaged: {topic.name}-{partition} ends at offset {position}, not {end}")
@@ -299,7 +302,9 @@ def inspect_topic(
     return contents
 
 
-def _inspect_batch(contents: Contents, stored: RecordObject, batch: Copied, *, parses: bool) -> None:
+def _inspect_batch(
+    contents: Contents, stored: RecordObject, batch: Copied, sightings: Sightings, *, parses: bool
+) -> None:
     header = BatchHeader.at(batch.data)
     contents.records += batch.record_count
     contents.largest_batch = max(contents.largest_batch, header.size)
@@ -307,9 +312,10 @@ def _inspect_batch(contents: Contents, stored: RecordObject, batch: Copied, *, p
     newest_ms = header.max_timestamp if header.max_timestamp >= 0 else header.base_timestamp
     if newest_ms >= 0 and (contents.oldest_ms is None or newest_ms < contents.oldest_ms):
         contents.oldest_ms = newest_ms
-    if parses:
-        try:
+    try:
+        if parses:
             records = scan_records(decompress(header.codec, bytes(batch.data[HEADER_BYTES:])), header.record_count)
             contents.has_keyless |= sum(record.key is None for record in records) > 0
-        except ProtocolError as error:
-            raise BackupError(f"{stored.name} is damaged after offset {batch.sources[0][0]}: {error}") from None
+        sightings.add_batch(stored.topic, batch.data)
+    except ProtocolError as error:
+        raise BackupError(f"{stored.name} is damaged after offset {batch.sources[0][0]}: {error}") from None

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.admin.topics import NewTopic
 from corral.kafka.client.errors import ClientError
 from corral.kafka.copying.errors import CopyError
-from corral.kafka.copying.group_offsets import commit
+from corral.kafka.copying.group_offsets import commit, read_groups
 from corral.kafka.copying.inventory import (
     change_settings,
     create_topics,
@@ -25,7 +25,10 @@ from corral.kafka.protocol.partitions import TopicPartition
 from corral.ops.backup.appending import Appender
 from corral.ops.backup.archive import BackupError, record_objects
 from corral.ops.backup.records import Contents, inspect_topic
-from corral.system.settings.registry import DEFAULT_TOPIC as SCHEMAS_TOPIC
+from corral.ops.backup.schemas import load_registry, load_schemas
+from corral.registry.copying.checking import Findings, RegistryOptions, SchemaCheck
+from corral.registry.copying.remote import RemoteSchemas
+from corral.registry.copying.topic import SchemasTopic, judge, judge_and_register, read_collision
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -37,6 +40,9 @@ if TYPE_CHECKING:
     from corral.ops.backup.plan import Topic
 
 _PARTITIONS_AT_ONCE: Final = 4
+_BEGIN_AGAIN: Final = "delete the topic, and restore again"
+_KEEP_REGISTRY: Final = "restore with --register-schemas, which adds only the schemas that the records use"
+"""Records that are not in the backup may need the target's schemas, so its registry must never be deleted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +89,9 @@ class RestoredTopic:
 
 
 class TopicRestore:
-    """Call :meth:`prepare`, :meth:`check`, then :meth:`write`. Only the last one changes the cluster.
+    """Call :meth:`prepare`, :meth:`check`, :meth:`compare_schemas`, then :meth:`write`.
+
+    Only the last one changes the cluster.
 
     All methods raise BackupError, ClientError, CopyError, StoreError.
     """
@@ -95,36 +103,43 @@ class TopicRestore:
         topics: Sequence[Topic],
         groups: Sequence[Group],
         overrides: Mapping[str, str],
+        registries: RegistryOptions | None = None,
     ) -> None:
         """``overrides`` replace settings of all topics."""
         self._archive = archive
         self._target = target
         self._overrides = overrides
         self._objects = record_objects(archive.names())
-        restored = {(topic.name, partition) for topic in topics for partition in range(len(topic.partitions))}
-        self.groups = [
-            replace(group, offsets=offsets)
-            for group in groups
-            if (offsets := {partition: offset for partition, offset in group.offsets.items() if partition in restored})
-        ]
+        self.groups = list(groups)
         self.topics: list[RestoredTopic] = []
         self.warnings: list[str] = []
         self.existing: Mapping[str, inventory.Topic] = {}
         self.missing: list[str] = []
         """A message for each partition that will lack records of the backup."""
         self._saved = topics
+        self._registries = registries = registries or RegistryOptions()
+        self._registry = SchemasTopic(target, registries.topic)
+        self._schemas = SchemaCheck(
+            load_schemas(archive, registries.topic, self._objects),
+            RemoteSchemas(registries.target_url) if registries.target_url else self._registry.schemas,
+            registers=registries.registers,
+        )
+        self._sightings = self._schemas.sightings()
+        self.added_schemas: list[str] = []
+        """Those that are to be registered, in words."""
 
     async def prepare(self, *, resume: bool) -> None:
         """Choose the settings for this cluster. ``resume``: topics that exist are from an earlier restore."""
+        await self._prepare_registry(resume=resume)
         target, topics, overrides = self._target, self._saved, self._overrides
-        names = {topic.name for topic in topics}
-        self.existing = await read_topics(target, names)
-        taken = dict(self.existing)
-        if SCHEMAS_TOPIC in taken:
-            # The registry of a new broker has created its topic before anybody could restore it.
-            ends = await read_ends(target, [taken[SCHEMAS_TOPIC]], committed=False)
-            if [end for _, end in ends.values()] == [0]:
-                del taken[SCHEMAS_TOPIC]
+        self.existing = await read_topics(target, {topic.name for topic in topics})
+        restored = {(topic.name, partition) for topic in topics for partition in range(len(topic.partitions))}
+        self.groups = [
+            replace(group, offsets=offsets)
+            for group in self.groups
+            if (offsets := {partition: offset for partition, offset in group.offsets.items() if partition in restored})
+        ]
+        taken = [name for name in self.existing if name != self._registries.topic]
         if taken and not resume:
             raise BackupError(
                 f"these topics exist at {target.address}: {', '.join(taken)};"
@@ -132,10 +147,17 @@ class TopicRestore:
             )
         self.missing = [
             f"{name}-{partition}: {target.address} has deleted the offsets below {first}, and --resume does"
-            " not write them again: delete the topic, and restore again"
+            f" not write them again: {self._remedy(name)}"
             for (name, partition), (first, _) in (await read_ends(target, self.existing.values())).items()
             if first
         ]
+        if begun := [group.name for group in self.groups if any(topic in self.existing for topic, _ in group.offsets)]:
+            self.warnings += [
+                f"{name} has offsets at {target.address}: it is set to those of the backup, and may read records again"
+                for name in await read_groups(target, self.existing, begun)
+            ]
+        if not topics:
+            return
         brokers = len((await read_cluster(target)).brokers)
         defaults = await TargetDefaults.read(target, topics[0].name, min(topics[0].replication_factor, brokers))
         if unknown := [key for key, value in sorted(overrides.items()) if not await defaults.has_setting(key, value)]:
@@ -154,16 +176,59 @@ class TopicRestore:
             self.topics.append(RestoredTopic(topic, NewTopic(partitions, replicas, settings), effective, Contents()))
             self.warnings += [*warnings, *losses(topic.name, effective, effective | own)]
 
+    async def _prepare_registry(self, *, resume: bool) -> None:
+        """Restore the registry's topic only into an empty one, or into what an earlier restore has written of it."""
+        registries, name = self._registries, self._registries.topic
+        await self._registry.refresh()
+        is_restored = any(topic.name == name for topic in self._saved)
+        there = await read_topics(self._target, [name]) if is_restored else {}
+        # The registry of a new broker has created its topic before anybody could restore it.
+        if any(end for _, end in (await read_ends(self._target, there.values(), committed=False)).values()):
+            ours, theirs = load_registry(self._archive, name, self._objects), self._registry.schemas
+            if registries.registers or registries.target_url:
+                self._saved, is_restored = [topic for topic in self._saved if topic.name != name], False
+                self.warnings.append(f"{name} is not restored, because {self._target.address} has its own")
+            elif not resume or theirs.by_name.keys() - ours.by_name.keys():
+                raise BackupError(f"{theirs.place} is in use: leave it out with --topic, or {_KEEP_REGISTRY}")
+            elif collision := await read_collision(self._target, ours, theirs):
+                raise BackupError(f"{collision}: leave {name} out with --topic, or {_KEEP_REGISTRY}")
+        self._schemas.is_coming = is_restored and not registries.target_url
+        self._sightings = self._schemas.sightings()
+
+    def _remedy(self, topic: str) -> str:
+        return _KEEP_REGISTRY if topic == self._registries.topic else _BEGIN_AGAIN
+
     def check(self, advance: Callable[[int], None]) -> None:
         """Read all records that are to be written."""
         for index, topic in enumerate(self.topics):
             parses = "compact" in topic.effective.get("cleanup.policy", "")
-            contents = inspect_topic(self._archive, topic.saved, self._objects, topic.effective, advance, parses=parses)
+            contents = inspect_topic(
+                self._archive, topic.saved, self._objects, topic.effective, advance, self._sightings, parses=parses
+            )
             self.topics[index] = replace(topic, contents=contents)
             self.warnings += self.topics[index].warnings(self._target.wall_ms())
 
+    async def compare_schemas(self) -> None:
+        """Raise BackupError if the consumers at the target could not read the records."""
+        await self._registry.refresh()
+        findings = await judge(self._target, self._schemas, self._sightings)
+        self._accept(findings)
+        self.added_schemas = findings.added
+
+    def _accept(self, findings: Findings) -> None:
+        if findings.errors:
+            raise BackupError("; ".join(findings.errors.values()))
+        self.warnings += findings.warnings
+
     async def write(self, advance: Callable[[int], None]) -> list[str]:
-        """Write the records, then the offsets of groups. Returns a message for each group that the cluster refuses."""
+        """Write the schemas, the records, and then the offsets of groups.
+
+        Returns a message for each group that the cluster refuses.
+        """
+        # The user may have taken a while to confirm.
+        await self._registry.refresh()
+        self._accept(await judge(self._target, self._schemas, self._sightings))
+        self._accept(await judge_and_register(self._target, self._schemas, self._sightings, self._registry))
         new = {
             topic.saved.name: topic.new._replace(configs={**topic.new.configs, **topic.interim})
             for topic in self.topics
@@ -224,7 +289,13 @@ class TopicRestore:
             there = self.existing.get(partition.topic)
             is_compacted = there is not None and there.is_compacted
             async with turns:
-                appender = Appender(self._target, partition, batch_limit(topic.effective), is_compacted=is_compacted)
+                appender = Appender(
+                    self._target,
+                    partition,
+                    batch_limit(topic.effective),
+                    self._remedy(partition.topic),
+                    is_compacted=is_compacted,
+                )
                 return await appender.restore(self._archive, self._objects[partition], committed[partition], advance)
 
         topics = {

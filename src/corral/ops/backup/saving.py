@@ -14,7 +14,10 @@ from corral.kafka.protocol.partitions import TopicPartition
 from corral.ops.backup.archive import COMPLETE, DELETED, PLAN, ZNODES, BackupError, RecordingArchive, record_objects
 from corral.ops.backup.plan import Plan, StoredPlan, make_plan
 from corral.ops.backup.records import PartitionSaver, check_cluster, inspect_topic
+from corral.ops.backup.schemas import read_source, save_schemas, watch
 from corral.ops.backup.znodes import SavedZnodes, save_znodes
+from corral.registry.copying.checking import RegistryOptions
+from corral.registry.copying.known import Schemas
 from corral.system.host import Machine
 
 if TYPE_CHECKING:
@@ -56,7 +59,12 @@ class Backup:
     _stored: StoredPlan
 
     def __init__(
-        self, location: str, source: CopyClient | None, service: Service | None, topics: Collection[str]
+        self,
+        location: str,
+        source: CopyClient | None,
+        service: Service | None,
+        topics: Collection[str],
+        registries: RegistryOptions | None = None,
     ) -> None:
         """Find what earlier attempts have written, and read the znodes unless they are saved."""
         self._source = source
@@ -64,6 +72,10 @@ class Backup:
         self._topics = topics
         self._archive = archive = RecordingArchive(location)
         self._attempt = 0
+        self._registries = registries or RegistryOptions()
+        self._schemas = Schemas("the source")
+        self.schema_count = 0
+        """How many schemas :meth:`finish` has saved. It also adds warnings about those that it lacks."""
         self.warnings: list[str] = []
         present = archive.names()
         if COMPLETE in present:
@@ -146,19 +158,22 @@ class Backup:
                 errors.append(str(error))
         if errors:
             raise BackupError(f"{'; '.join(errors)}. The other topics are saved; the same command goes on with these")
+        self._schemas = await read_source(self._source, self._registries)
 
     def finish(self, advance: Callable[[int], None]) -> Checked:
         """Read everything as a restore does, and write the checksums that end the backup."""
         archive, plan, objects = self._archive, self.plan, self._objects
         archive.get(PLAN)
-        records = 0
+        records, sightings = 0, watch(self._schemas)
         missing = SavedZnodes(archive.get(ZNODES)).missing() if plan.has_znodes else []
         for topic in plan.topics:
             try:
-                contents = inspect_topic(archive, topic, objects, topic.effective, advance, parses=True)
+                contents = inspect_topic(archive, topic, objects, topic.effective, advance, sightings, parses=True)
             except BackupError as error:
                 raise BackupError(f"{error}. Remove what is damaged, and run the command again") from None
             records += contents.records
             missing += contents.missing
+        self.schema_count, warnings = save_schemas(archive, self._schemas, sightings)
+        self.warnings += warnings
         archive.finish()
         return Checked(records, missing)

@@ -81,10 +81,18 @@ class Applications:
 
     async def create(self, topic: str, *, like: str | None = None) -> None:
         """Create a topic with one partition and some records. ``like`` names another one whose settings it gets."""
-        new = {topic: NewTopic(1, self._replicas, SETTINGS[like or topic])}
-        await self._insist(lambda: create_topics(self.client, new), ErrorCode.TOPIC_ALREADY_EXISTS)
+        await self.create_empty(topic, NewTopic(1, self._replicas, SETTINGS[like or topic]))
         self.partitions.append(TopicPartition(topic, 0))
         await self.write(self.partitions[-1:])
+
+    async def create_empty(self, topic: str, new: NewTopic) -> None:
+        """Create a topic unless it exists."""
+        topics = {topic: NewTopic(new.partitions, self._replicas, new.configs)}
+        await self._insist(lambda: create_topics(self.client, topics), ErrorCode.TOPIC_ALREADY_EXISTS)
+
+    async def produce(self, partition: TopicPartition, records: Sequence[Record]) -> None:
+        """Write a batch that is not part of :attr:`logs`."""
+        await self._plain.send(partition, records)
 
     async def delete(self, topic: str) -> None:
         """Delete a topic, and wait until it is gone."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import random
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
@@ -44,6 +45,20 @@ class Scenario:
     faults: bool = True
     deletions: int = 0
     """How many short moves follow the main one. In each, the source deletes a topic for good."""
+    steps: int = 0
+    """Unless it is 0, an operator takes this many random steps in place of all that."""
+
+
+class Warnings(logging.Handler):
+    """Keeps what the commands log as warnings and errors."""
+
+    def __init__(self) -> None:
+        super().__init__(logging.WARNING)
+        self.messages: list[str] = []
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if record.levelno >= logging.WARNING:
+            self.messages.append(record.getMessage())
 
 
 class Clusters:
@@ -64,6 +79,7 @@ class Clusters:
         self.trace = Trace(self.timeline, directory, show)
         self.network = Network(self.timeline, self.rng("network"))
         self.violations: list[str] = []
+        self.warnings = Warnings()
         self.replicas = min(scenario.brokers, 3)
         self.computers: list[Computer[Any]] = []
         self._brokers: list[BrokerComputer] = []

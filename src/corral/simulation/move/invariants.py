@@ -23,6 +23,10 @@ class Invariant(StrEnum):
     GROUP = "Group"
     WARNED = "Warned"
     RESTORABLE = "Restorable"
+    NEWEST = "Newest"
+    ORDER = "Order"
+    READABLE = "Readable"
+    REGISTRY = "Registry"
 
 
 DESCRIPTIONS: Final = {
@@ -33,6 +37,10 @@ DESCRIPTIONS: Final = {
     Invariant.GROUP: "A group that changes its cluster skips no record, and with read_committed repeats none.",
     Invariant.WARNED: "A cutover warns if a consumer with read_uncommitted will get aborted copies.",
     Invariant.RESTORABLE: "A finished backup can be restored, whatever other attempts still write.",
+    Invariant.NEWEST: "In a compacted topic no copy replaces a newer value, unless the operator has chosen that.",
+    Invariant.ORDER: "A run names each partition in which a copy follows a newer record of another writer.",
+    Invariant.READABLE: "Consumers read a copy with the schema of its original, or a command has said why not.",
+    Invariant.REGISTRY: "No command gives a registry two schemas for one id, or two ids for one version.",
 }
 
 

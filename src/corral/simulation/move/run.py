@@ -16,6 +16,7 @@ from corral.simulation.move.applications import ORDERS, SETTINGS
 from corral.simulation.move.clusters import Clusters, Scenario
 from corral.simulation.move.invariants import Invariant, ViolationError
 from corral.simulation.move.moving import Move
+from corral.simulation.move.operating import Operator
 from corral.simulation.move.restoring import BackupAndRestore
 from corral.simulation.world.computer import LIVENESS, PROGRAM
 from corral.simulation.world.loop import MOMENT_S, LivelockError, Loop
@@ -41,7 +42,8 @@ class Verdict:
 
     def __str__(self) -> str:
         outcome = "; ".join(self.violations[:3]) or "nothing wrong"
-        return f"seed {self.seed}: {outcome} ({'backup and restore' if self.scenario.is_backup else 'move'})"
+        kind = "random operator" if self.scenario.steps else "backup and restore" if self.scenario.is_backup else "move"
+        return f"seed {self.seed}: {outcome} ({kind})"
 
 
 def draw_scenario(seed: int, *, seconds: float = 15, faults: bool = True, brokers: int | None = None) -> Scenario:
@@ -60,6 +62,11 @@ def draw_scenario(seed: int, *, seconds: float = 15, faults: bool = True, broker
     )
 
 
+def draw_operator(seed: int, *, seconds: float = 15, faults: bool = True, brokers: int | None = None) -> Scenario:
+    """The random operator's scenario for a seed. Most have no faults, because the order of the steps is the subject."""
+    return Scenario(brokers=brokers or 1, faults=faults and seed % 4 == 3, steps=max(1, round(seconds * 2)))
+
+
 def simulate(
     seed: int, scenario: Scenario, *, show: Callable[[str], object] | None = None, with_logs: bool = False
 ) -> Verdict:
@@ -67,14 +74,15 @@ def simulate(
     with tempfile.TemporaryDirectory(prefix="corral-simulation-") as directory:
         world = Clusters(seed, scenario, Path(directory), show)
         world.trace.tell("scenario", str(scenario))
-        with watched_logs(world.trace, [], shown=with_logs):
+        with watched_logs(world.trace, [("corral.move", world.warnings)], shown=with_logs):
             _play(world)
         world.trace.tell("end", f"network {world.network.delivered:08x}, {world.timeline.steps} steps")
         return Verdict(seed, scenario, world.violations, world.trace.digest, world.trace.counts)
 
 
 def _play(world: Clusters) -> None:
-    story, host = (BackupAndRestore if world.scenario.is_backup else Move)(world), world.add_host("users")
+    kind = Operator if world.scenario.steps else BackupAndRestore if world.scenario.is_backup else Move
+    story, host = kind(world), world.add_host("users")
     host.loop = loop = Loop(world.timeline, host, world.uncaught)
     try:
         for computer in world.computers:
@@ -115,9 +123,10 @@ def simulate_drawn(
     seconds: float,
     faults: bool,
     brokers: int | None = None,
+    operator: bool = False,
     show: Callable[[str], object] | None = None,
     with_logs: bool = False,
 ) -> Verdict:
     """Run the simulation that belongs to a seed."""
-    scenario = draw_scenario(seed, seconds=seconds, faults=faults, brokers=brokers)
+    scenario = (draw_operator if operator else draw_scenario)(seed, seconds=seconds, faults=faults, brokers=brokers)
     return simulate(seed, scenario, show=show, with_logs=with_logs)

@@ -22,16 +22,17 @@ class Runner:
         self.worker: Worker | None = None
         """That of the latest attempt."""
         self._terminal = terminal
-        self._is_following = False
+        self.is_following = False
+        """Whether a run without an end is started again."""
 
     def follow(self, options: RunOptions, *, back: bool = False) -> asyncio.Task[list[str]]:
         """Start a run that lasts until :meth:`stop`."""
-        self._is_following = True
+        self.is_following = True
         return asyncio.create_task(self.run(options, back=back))
 
     def stop(self) -> None:
         """As Ctrl-C does."""
-        self._is_following = False
+        self.is_following = False
         if self.worker is not None:
             self.worker.stop()
 
@@ -39,7 +40,7 @@ class Runner:
         """Returns the errors of the last attempt. Raises CopyError."""
 
         async def run(old: CopyClient, new: CopyClient) -> list[str]:
-            if not (options.once or self._is_following):
+            if not (options.once or self.is_following):
                 return []
             source, target = (new, old) if back else (old, new)
             worker = self.worker = Worker(source, target, options, "worker")

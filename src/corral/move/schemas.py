@@ -1,0 +1,173 @@
+"""Keeps a move from copying records that the consumers at the target would misread, and from spoiling a registry."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.copying.errors import CopyError, PartitionError
+from corral.kafka.copying.reading import ReadOptions, reading
+from corral.kafka.protocol.primitives import ProtocolError
+from corral.registry.copying.checking import Findings, SchemaCheck
+from corral.registry.copying.remote import RemoteSchemas
+from corral.registry.copying.sightings import Depth
+from corral.registry.copying.topic import SchemasTopic, judge, judge_and_register, read_collision
+
+if TYPE_CHECKING:
+    from collections.abc import Container, Iterable, Mapping, Sequence
+
+    from corral.kafka.client.reading.fetch import Chunk
+    from corral.kafka.copying.batches import Copied
+    from corral.kafka.copying.client import CopyClient
+    from corral.kafka.protocol.partitions import TopicPartition
+    from corral.registry.copying.checking import RegistryOptions
+    from corral.registry.copying.sightings import Sightings
+
+_SURVEY_S: Final = 10.0
+"""How long a plan reads records, from their ends and then from their starts."""
+_LAST_OFFSETS: Final = 10
+
+log = logging.getLogger("corral.move")
+
+
+class SchemaGuard:
+    """The guard of one command. Methods raise ClientError, CopyError."""
+
+    def __init__(self, source: CopyClient, target: CopyClient, options: RegistryOptions) -> None:
+        self._source = source
+        self._options = options
+        self._ours, self._theirs = SchemasTopic(source, options.topic), SchemasTopic(target, options.topic)
+        self._check = SchemaCheck(
+            RemoteSchemas(options.source_url) if options.source_url else self._ours.schemas,
+            RemoteSchemas(options.target_url) if options.target_url else self._theirs.schemas,
+            registers=options.registers,
+        )
+        self._collision: tuple[tuple[int, int], str | None] | None = None
+        """What the last comparison of the two topics has found, with their revisions."""
+        self._lock = asyncio.Lock()
+        """A comparison runs in a thread, so the schemas must not change meanwhile."""
+
+    async def find_obstacles(self, topics: Container[str]) -> dict[str, str]:
+        """Read both registries. Returns why their topic cannot be copied, if it is among these."""
+        async with self._lock:
+            self._check.forget()
+            await self._refresh()
+            name = self._options.topic
+            return {name: f"{name} {reason}"} if name in topics and (reason := await self._find_collision()) else {}
+
+    def expect(self, copied: Container[str]) -> None:
+        """Take note of the topics that are copied now. With the registry's, all ids arrive."""
+        options = self._options
+        self._check.is_coming = options.topic in copied and not (options.source_url or options.target_url)
+
+    async def _refresh(self) -> None:
+        # The target first: whatever it has got from the source is then known there, too.
+        await self._theirs.refresh()
+        await self._ours.refresh()
+
+    async def _find_collision(self) -> str | None:
+        ours, theirs = self._ours.schemas, self._theirs.schemas
+        revisions = ours.revision, theirs.revision
+        if self._collision is None or self._collision[0] != revisions:
+            self._collision = revisions, await read_collision(self._source, ours, theirs)
+        if self._collision[1] is None:
+            return None
+        self._check.is_coming = False
+        pattern = " such as --topic '[!_]*'," if self._options.topic.startswith("_") else ""
+        return (
+            f"is not copied, because that would spoil the registry at the target: {self._collision[1]}. Choose the"
+            f" other topics,{pattern} and let --register-schemas add the schemas that they use"
+        )
+
+    async def check_registry(self, partitions: Iterable[TopicPartition]) -> None:
+        """Raise PartitionError if one of these is the registry's, and the target has given out one of its ids."""
+        for partition in partitions:
+            if partition.topic == self._options.topic:
+                async with self._lock:
+                    await self._refresh()
+                    if reason := await self._find_collision():
+                        raise PartitionError(partition, f"it {reason}")
+
+    async def screen(self, chunks: Sequence[Chunk[Copied]]) -> None:
+        """Raise PartitionError if the consumers at the target cannot read some of these records."""
+        if not (chunks := [chunk for chunk in chunks if chunk.batches]):
+            return
+        await self.check_registry(chunk.partition for chunk in chunks)
+        check = self._check
+        async with self._lock:
+            # The records may use a schema that is newer than the last look.
+            if self._ours.exists and not (check.is_coming and check.source.is_known):
+                await self._refresh_source()
+            sightings = self._sight(chunks)
+            if sightings.samples and not self._ours.exists and await self._refresh_source():
+                sightings = self._sight(chunks)
+            if not sightings.samples:
+                return
+            await self._theirs.refresh()
+            partitions = {chunk.partition.topic: chunk.partition for chunk in chunks}
+            try:
+                findings = await judge_and_register(self._source, check, sightings, self._theirs)
+            except CopyError as error:
+                raise PartitionError(partitions[min(sightings.samples).topic], str(error)) from None
+        for warning in findings.warnings:
+            log.warning("%s", warning)
+        for topic, reason in findings.errors.items():
+            raise PartitionError(partitions[topic], reason)
+
+    async def _refresh_source(self) -> bool:
+        """Returns whether the source's topic had news. Then it reads the target's, too."""
+        revision = self._ours.schemas.revision
+        await self._ours.refresh()
+        if revision == self._ours.schemas.revision:
+            return False
+        await self._theirs.refresh()
+        return True
+
+    def _sight(self, chunks: Iterable[Chunk[Copied]]) -> Sightings:
+        sightings = self._check.sightings()
+        for chunk in chunks:
+            _add(sightings, chunk)
+        return sightings
+
+    async def survey(self, ends: Mapping[TopicPartition, tuple[int, int]]) -> Findings:
+        """What a run will find in these offsets, as far as they can be read in a short time. Nothing is changed."""
+        sightings, is_whole = self._check.sightings(), False
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_SURVEY_S):
+                if sightings.depth is not Depth.NONE:
+                    await self._read(sightings, {each: (max(a, b - _LAST_OFFSETS), b) for each, (a, b) in ends.items()})
+                if sightings.depth is Depth.ALL:
+                    await self._read(sightings, {each: (a, b - _LAST_OFFSETS) for each, (a, b) in ends.items()})
+            is_whole = True
+        findings = await judge(self._source, self._check, sightings)
+        if not is_whole and sightings.depth is Depth.ALL:
+            findings.warnings.append(
+                "the registries may differ, and only some records were searched for schema ids; a run checks all"
+            )
+        return findings
+
+    async def _read(self, sightings: Sightings, ends: Mapping[TopicPartition, tuple[int, int]]) -> None:
+        starts = {each: first for each, (first, end) in ends.items() if first < end}
+        until = {each: ends[each][1] for each in starts}
+
+        async def read() -> None:
+            async with reading(self._source, dict(starts), ReadOptions(until, keeps_offsets=True)) as reader:
+                while starts:
+                    for chunk in await reader.next(None):
+                        _add(sightings, chunk)
+                        starts[chunk.partition] = chunk.position
+                        if chunk.position >= until[chunk.partition] or chunk.is_at_end:
+                            del starts[chunk.partition]
+
+        if starts:
+            await self._source.retry(read)
+
+
+def _add(sightings: Sightings, chunk: Chunk[Copied]) -> None:
+    try:
+        for batch in chunk.batches if sightings.depth is not Depth.NONE else ():
+            sightings.add_batch(chunk.partition.topic, batch.data)
+    except ProtocolError as error:
+        raise PartitionError(chunk.partition, f"a batch before offset {chunk.position} is damaged: {error}") from None

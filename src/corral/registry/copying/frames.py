@@ -1,0 +1,54 @@
+"""Finds what may be schema ids in records; see :mod:`corral.schemas.framing`. This has no I/O.
+
+A mention is a letter and the frame: ``k`` or ``v`` for a prefix of the key or the value, and ``K`` or ``V`` for a
+header.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.records.batch import read_records
+from corral.schemas.framing import frame_in_headers, read_id
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from corral.schemas.framing import Headers, SchemaId
+
+_FRAME_BYTES: Final = (5, 17)
+"""By the first byte: with an id, and with a GUID."""
+
+
+def part_of(mention: bytes) -> str:
+    """Whether it is about the key or the value, as that word."""
+    return "key" if mention[0] in b"kK" else "value"
+
+
+def id_of(mention: bytes) -> SchemaId:
+    return read_id(mention[1:])[0]
+
+
+def is_in_header(mention: bytes) -> bool:
+    """Only serializers write such a header, while any binary data can begin like a frame."""
+    return mention[0] in b"KV"
+
+
+def mentions_in_record(key: bytes | None, value: bytes | None, headers: Headers) -> Iterator[tuple[bytes, bytes]]:
+    """Each mention with its key or value. A header replaces the prefix."""
+    for part, letter, data in (("key", b"k", key), ("value", b"v", value)):
+        in_header = frame_in_headers(part, headers)
+        frame = data if in_header is None else in_header
+        if frame and frame[0] < len(_FRAME_BYTES) and len(frame) >= _FRAME_BYTES[frame[0]]:
+            yield (letter if in_header is None else letter.upper()) + frame[: _FRAME_BYTES[frame[0]]], data or b""
+
+
+def read_mentions(batch: bytes | bytearray) -> Iterator[tuple[bytes, bytes]]:
+    """As :func:`mentions_in_record`, for all records of a batch. Raises ProtocolError."""
+    for record in read_records(bytes(batch)):
+        yield from mentions_in_record(record.key, record.value, record.headers)
+
+
+def mentions_in_batch(batch: bytes | bytearray) -> set[bytes]:
+    """The different mentions in a batch. Raises ProtocolError."""
+    return {mention for mention, _ in read_mentions(batch)}

@@ -1,0 +1,145 @@
+"""What a copy knows about the schemas of a registry. This has no I/O.
+
+Corral's, Confluent's and Karapace's registries write the same records. Unlike the registry's own catalog, this needs
+no optional library, and it remembers an id that has two schemas: registries differ in which of them they serve.
+"""
+
+from __future__ import annotations
+
+import json
+import uuid
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final
+
+from corral.registry.records import AVRO, CONTEXT_PREFIX, Definition, Reference, stored_guid
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping
+
+    from corral.schemas.framing import SchemaId
+
+_MALFORMED: Final = (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError)
+_OF_VERSION: Final = ("subject", "version", "deleted", "offset", "ts")
+
+
+@dataclass(slots=True, eq=False)
+class Known:
+    """A schema of a registry."""
+
+    id: int | None
+    """None if the registry was asked by GUID, and has not told it."""
+    guid: uuid.UUID | None
+    definition: Definition
+    fields: Mapping[str, Any]
+    """Those of its record that do not belong to a version."""
+    versions: dict[tuple[str, int], bool] = field(default_factory=dict)
+    """Whether each of its subjects and versions is soft-deleted."""
+    rivals: list[Known] = field(default_factory=list)
+    """Later records with the same id and another definition."""
+
+    def __str__(self) -> str:
+        return next((f"version {number} of {subject}" for subject, number in self.versions), "a schema without subject")
+
+    def records(self) -> list[dict[str, Any]]:
+        """The values of its records, which :meth:`Schemas.add` takes."""
+        return [
+            {"subject": subject, "version": number, **self.fields, "deleted": is_deleted}
+            for (subject, number), is_deleted in self.versions.items()
+        ] or [{**self.fields}]
+
+
+class Schemas:
+    """The schemas in the records of a registry's topic."""
+
+    is_listed = True
+    """Whether it knows all schemas. Otherwise :meth:`find` asks for each one, and blocks."""
+
+    def __init__(self, place: str) -> None:
+        """``place`` names the registry in messages."""
+        self.place = place
+        self.by_name: dict[SchemaId, Known] = {}
+        self.versions: dict[tuple[str, int], Known] = {}
+        self.in_contexts: set[tuple[str, int]] = set()
+        """Subjects, without their context, and ids. Each context counts its own ids, so these are not compared."""
+        self.max_id = 0
+        self.revision = 0
+
+    @property
+    def is_known(self) -> bool:
+        """False if there is no registry, or none that is in use. Clients may then use any other one."""
+        return bool(self.by_name)
+
+    def find(self, name: SchemaId) -> Known | None:
+        """The schema with an id or a GUID. Raises SchemaError."""
+        return self.by_name.get(name)
+
+    def referenced(self, reference: Reference) -> Known | None:
+        """Raises SchemaError."""
+        return self.versions.get(reference[1:])
+
+    def with_references(self, schemas: Iterable[Known]) -> Iterator[Known]:
+        """These schemas and all that they need, each once. Raises SchemaError."""
+        waiting, seen = list(schemas), set[Known]()
+        while waiting:
+            if (schema := waiting.pop()) not in seen:
+                seen.add(schema)
+                waiting += filter(None, map(self.referenced, schema.definition.references))
+                yield schema
+
+    def clear(self) -> None:
+        """Forget all records."""
+        self.by_name, self.versions, self.in_contexts = {}, {}, set()
+        self.revision += 1
+
+    def apply(self, key: bytes | None, value: bytes | None) -> None:
+        """Take the next committed record. Registries skip one that is not valid, too."""
+        with suppress(*_MALFORMED):
+            name = json.loads(key or b"")
+            if name["keytype"] == "SCHEMA" and value is None:
+                self._remove((name["subject"], name["version"]))
+            elif name["keytype"] == "SCHEMA" and value is not None:
+                self.add({**json.loads(value), "subject": name["subject"], "version": name["version"]})
+            elif name["keytype"] == "NOOP" and value:
+                self.max_id = max(self.max_id, int(json.loads(value)["maxId"]))
+
+    def add(self, value: Mapping[str, Any]) -> Known | None:
+        """Take the value of a SCHEMA record. Raises ValueError, KeyError, TypeError, AttributeError."""
+        subject, schema = value.get("subject"), _decode(value)
+        self.revision += 1
+        if subject is not None and subject.startswith(CONTEXT_PREFIX):
+            self.in_contexts.add((subject[1:].partition(":")[2], value["id"]))
+            return None
+        version = None if subject is None else (subject, int(value["version"]))
+        if (first := None if schema.id is None else self.by_name.get(schema.id)) is not None:
+            if first.definition != schema.definition:
+                first.rivals.append(schema)
+            schema = first
+        if version is not None:
+            if self.versions.get(version) is not schema:
+                self._remove(version)
+            schema.versions[version] = bool(value.get("deleted"))
+            self.versions[version] = schema
+        self.by_name |= {name: schema for name in (schema.id, schema.guid) if name is not None}
+        self.max_id = max(self.max_id, schema.id or 0)
+        return schema
+
+    def _remove(self, version: tuple[str, int]) -> None:
+        if (schema := self.versions.pop(version, None)) is not None:
+            self.revision += 1
+            del schema.versions[version]
+            for name in () if schema.versions else (schema.id, schema.guid):
+                if name is not None and self.by_name.get(name) is schema:
+                    del self.by_name[name]
+
+
+def _decode(value: Mapping[str, Any]) -> Known:
+    rows = value.get("references") or ()
+    references = tuple(Reference(str(row["name"]), str(row["subject"]), int(row["version"])) for row in rows)
+    guid = stored_guid(value, value["schema"].encode(), references)
+    return Known(
+        None if value.get("id") is None else int(value["id"]),
+        None if guid is None else uuid.UUID(bytes=guid),
+        Definition(value.get("schemaType") or AVRO, value["schema"], references),
+        {name: content for name, content in value.items() if name not in _OF_VERSION},
+    )

@@ -1,0 +1,254 @@
+"""Schema ids mean the same after a move or a restore, or the command refuses."""
+
+from __future__ import annotations
+
+import json
+import time
+import uuid
+
+import pytest
+
+from corral.kafka.copying.client import run_with
+from corral.kafka.protocol.partitions import TopicPartition
+from corral.kafka.records.batch import Record, build_batch
+from corral.kafka.records.compression import Codec
+from corral.move.copy.copier import Copier
+from corral.registry.copying.known import Schemas
+from corral.registry.records import guid_of, schema_record
+from corral.testing import Broker
+from tests.support.kafka.random_cluster import client_of, command
+from tests.support.move.virtual import Producer, virtual_commands
+
+
+def avro(name, *fields):
+    return json.dumps({"type": "record", "name": name, "fields": [{"name": each, "type": "long"} for each in fields]})
+
+
+ORDER, REFUND = avro("Order", "order_id", "cents"), avro("Refund", "cents", "order_id")
+PAYLOAD = b"\x02\x8e\x4e"
+"""1 and 4,999."""
+
+
+def framed(schema_id, payload=PAYLOAD):
+    return schema_id.to_bytes(5) + payload
+
+
+def register(broker, schema_id, text, subject="orders-value", version=1, **fields):
+    if "_schemas" not in broker.topics():
+        broker.create_topic("_schemas", cleanup_policy="compact")
+    key, value = schema_record(subject, version, {"id": schema_id, "schema": text, **fields, "deleted": False})
+    producer = Producer(broker)
+    producer.produce("_schemas", value, key)
+    producer.flush()
+
+
+def registry_of(broker):
+    schemas = Schemas("")
+    for record in broker.records("_schemas"):
+        schemas.apply(record.key, record.value)
+    return {version: (schema.id, schema.definition.text) for version, schema in schemas.versions.items()}
+
+
+def write(broker, *records, codec=Codec.NONE):
+    """Each record is a key, a value and perhaps headers."""
+    client = client_of(broker)
+    batch = build_batch([Record(index, client.wall_ms(), *each) for index, each in enumerate(records)], codec=codec)
+    assert not run_with(client.produce(TopicPartition("orders", 0), batch), client).error_code
+
+
+@pytest.fixture
+def brokers(world):
+    with virtual_commands(), Broker() as source, Broker() as target:
+        source.create_topic("orders")
+        yield source, target
+
+
+@pytest.fixture
+def move(brokers, caplog):
+    def move(*arguments, status=0, topic="orders"):
+        caplog.clear()
+        ends = ["--from", brokers[0].address, "--to", brokers[1].address, "--topic", topic]
+        return command("move", *arguments, *ends, status=status) + caplog.text
+
+    return move
+
+
+@pytest.fixture
+def restore(brokers, tmp_path):
+    def restore(*arguments, status=0, saved=("--topic", "orders")):
+        if not (tmp_path / "b").exists():
+            command("backup", tmp_path / "b", "-b", brokers[0].address, *saved)
+        return command("restore", tmp_path / "b", "-b", brokers[1].address, "--yes", *arguments, status=status)
+
+    return restore
+
+
+@pytest.fixture(params=["move", "move with offsets", "restore"])
+def copy(request, move, restore):
+    options = ["--keep-offsets"] if "offsets" in request.param else []
+    if request.param == "restore":
+        return restore
+    return lambda *arguments, status=0: move("run", "--once", *options, *arguments, status=status)
+
+
+def copied(target):
+    return target.records("orders") if "orders" in target.topics() else []
+
+
+def test_an_id_that_means_something_else_is_refused(brokers, copy):
+    source, target = brokers
+    register(source, 1, ORDER)
+    register(target, 1, REFUND, "refunds-value")
+    write(source, (None, framed(1)))
+    for options in ((), ("--register-schemas",)):
+        assert "schema id 1 (version 1 of orders-value), which is another schema" in copy(*options, status=1)
+    assert (copied(target), registry_of(target)) == ([], {("refunds-value", 1): (1, REFUND)})
+
+
+@pytest.mark.parametrize(
+    ("record", "codec", "subject"),
+    [
+        ((framed(1), b"plain"), Codec.GZIP, "orders-key"),
+        ((None, PAYLOAD, [("__value_schema_id", framed(1, b""))]), Codec.ZSTD, "others-value"),
+        ((PAYLOAD, None, [("__key_schema_id", b"\1" + guid_of(ORDER.encode(), ()))]), Codec.LZ4, "others-key"),
+        ((None, framed(1)), Codec.SNAPPY, "Order"),
+    ],
+    ids=["key", "header", "GUID", "subject of the record's name"],
+)
+def test_each_place_of_an_id_is_searched(brokers, move, record, codec, subject):
+    source, target = brokers
+    register(source, 1, ORDER, subject)
+    register(target, 1, REFUND, "refunds-value")
+    write(source, *[(b"k", b"plain")] * 200, record, *[(b"k", b"plain")] * 200, codec=codec)
+    for arguments in (("plan",), ("run", "--once"), ("verify",)):
+        assert "of orders use the schema" in move(*arguments, status=1)
+    assert not copied(target)
+
+
+def test_binary_data_that_begins_like_a_frame_is_copied(brokers, copy):
+    source, target = brokers
+    register(source, 1, ORDER, "others-value")
+    register(target, 1, REFUND, "refunds-value")
+    write(source, *(((2**24 + 999 * index).to_bytes(8), bytes(20)) for index in range(50)))
+    copy()
+    assert len(copied(target)) == 50
+
+
+def test_the_same_schema_in_another_layout_is_accepted(brokers, copy, move):
+    source, target = brokers
+    register(source, 1, ORDER)
+    # As Karapace stores it.
+    register(target, 1, json.dumps(json.loads(ORDER), sort_keys=True, separators=(",", ":")), references=None)
+    write(source, (None, framed(1)))
+    assert "schema" not in copy() + move("verify")
+
+
+def test_missing_schemas_are_registered_on_request(brokers, copy, move):
+    source, target = brokers
+    wrapper = json.dumps({"type": "record", "name": "W", "fields": [{"name": "order", "type": "Order"}]})
+    register(source, 1, ORDER, "common")
+    register(source, 2, wrapper, references=[{"name": "Order", "subject": "common", "version": 1}])
+    register(source, 3, avro("Unused"), "unused")
+    register(target, 1, REFUND)
+    write(source, (None, framed(2)))
+    assert "schema id 2 (version 1 of orders-value), which _schemas at" in copy(status=1)
+    copy("--register-schemas")
+    expected = {("orders-value", 1): (1, REFUND), ("orders-value", 2): (2, wrapper)}
+    assert registry_of(target).items() >= expected.items()
+    assert registry_of(target)["common", 1][1] == ORDER
+    assert len(registry_of(target)) == 3
+    assert "schema" not in move("verify")
+
+
+def test_a_reference_that_means_something_else_is_refused(brokers, move):
+    source, target = brokers
+    wrapper = json.dumps({"type": "record", "name": "W", "fields": [{"name": "order", "type": "Order"}]})
+    for broker, inner in ((source, ORDER), (target, avro("Order", "cents", "order_id"))):
+        register(broker, 1, inner, "common")
+        register(broker, 2, wrapper, references=[{"name": "Order", "subject": "common", "version": 1}])
+    write(source, (None, framed(2)))
+    assert "or has other references" in move("run", "--once", status=1)
+
+
+def test_a_schema_that_records_name_by_guid_gets_a_free_id(brokers, move):
+    source, target = brokers
+    register(source, 1, ORDER)
+    register(target, 1, REFUND, "refunds-value")
+    guid = guid_of(ORDER.encode(), ())
+    write(source, (None, PAYLOAD, [("__value_schema_id", b"\1" + guid)]))
+    assert f"Schemas to register: schema {uuid.UUID(bytes=guid)}" in move("plan", "--register-schemas")
+    move("run", "--once", "--register-schemas")
+    assert registry_of(target)["orders-value", 1] == (2, ORDER)
+
+
+@pytest.mark.parametrize("unknown", ["source", "target", "idle target"])
+def test_an_unknown_registry_is_a_warning(brokers, copy, move, unknown):
+    source, target = brokers
+    register(target if unknown == "source" else source, 1, ORDER)
+    if unknown == "idle target":
+        target.create_topic("_schemas", cleanup_policy="compact")
+    write(source, (None, framed(1)))
+    for output in (copy(), move("verify"), move("plan")):
+        assert "has no schemas" in output
+
+
+def test_a_schema_that_is_registered_during_a_run_is_checked(brokers, move, monkeypatch):
+    source, target = brokers
+    for broker in brokers:
+        register(broker, 1, ORDER)
+    register(target, 2, REFUND, "refunds-value")
+    write(source, (None, framed(2)))
+    screen = Copier._screen
+
+    async def register_first(*arguments):
+        key, value = schema_record("orders-value", 2, {"id": 2, "schema": avro("Order", "order_id", "euros")})
+        async with client_of(source) as client:
+            await client.produce(
+                TopicPartition("_schemas", 0), build_batch([Record(0, int(time.time() * 1000), key, value)])
+            )
+        return await screen(*arguments)
+
+    monkeypatch.setattr(Copier, "_screen", register_first)
+    assert "schema id 2" in move("run", "--once", status=1)
+
+
+@pytest.mark.parametrize(("schema_id", "subject"), [(1, "refunds-value"), (7, "orders-value")], ids=["id", "version"])
+def test_nothing_is_appended_to_a_registry_with_other_ids(brokers, move, restore, schema_id, subject):
+    source, target = brokers
+    register(source, 1, ORDER)
+    register(target, schema_id, REFUND, subject)
+    write(source, (None, framed(1)))
+    for arguments in (("plan",), ("run", "--once")):
+        assert "_schemas is not copied, because that would spoil" in move(*arguments, topic="*", status=1)
+    assert "does not serve the source's schemas" in move("verify", topic="*", status=1)
+    for options in ((), ("--resume",)):
+        refusal = restore(*options, saved=(), status=1)
+        assert "--register-schemas" in refusal
+        assert "delete" not in refusal
+    assert len(target.records("_schemas")) == 1
+    assert not copied(target)
+
+
+def test_a_whole_backup_goes_into_a_cluster_with_its_own_registry(brokers, restore):
+    source, target = brokers
+    register(source, 2, ORDER)
+    register(target, 1, REFUND, "refunds-value")
+    write(source, (None, framed(2)))
+    output = restore("--register-schemas", saved=())
+    assert "register schema 2" in output
+    assert "_schemas is not restored" in output
+    assert registry_of(target) == {("refunds-value", 1): (1, REFUND), ("orders-value", 1): (2, ORDER)}
+
+
+def test_an_old_backup_has_its_schemas_in_the_registrys_topic(brokers, restore, monkeypatch):
+    source, target = brokers
+    monkeypatch.setattr("corral.ops.backup.saving.save_schemas", lambda *_: (0, []))
+    register(source, 1, ORDER)
+    register(target, 1, REFUND, "refunds-value")
+    write(source, (None, framed(1)))
+    assert "which is another schema" in restore("--topic", "orders", saved=(), status=1)
+
+
+def test_a_backup_says_that_it_lacks_schemas(brokers, tmp_path):
+    write(brokers[0], (None, framed(1)))
+    assert "has no schemas" in command("backup", tmp_path / "b", "-b", brokers[0].address)

@@ -1,0 +1,89 @@
+"""When two registries mean the same by a schema, and what a copy reads from their topics."""
+
+import json
+
+import pytest
+
+from corral.registry.copying import meaning
+from corral.registry.copying.known import Schemas
+from corral.registry.copying.meaning import count_fitting, find_collision, is_same
+from corral.registry.records import schema_record
+
+PROTO = 'syntax = "proto3"; message A { int64 id = 1; } message B { string s = 1; }'
+AVRO = '{"type": "record", "name": "R", "namespace": "n", "fields": [{"name": "a", "type": "long"}]}'
+
+
+def registry(*versions):
+    """Each version is a subject, a number, and its fields or None."""
+    schemas = Schemas("here")
+    for version in versions:
+        schemas.apply(*schema_record(*version))
+    return schemas
+
+
+def with_schema(kind, text):
+    return registry(("s", 1, {"id": 1, "schemaType": kind, "schema": text}))
+
+
+@pytest.mark.parametrize("has_libraries", [True, False])
+@pytest.mark.parametrize(
+    ("kind", "one", "other", "expected"),
+    [
+        ("AVRO", AVRO, AVRO.replace('"name": "a"', '"doc": "x",\n"name": "a"'), True),
+        ("AVRO", AVRO, AVRO.replace('"long"', '"int"'), False),
+        ("JSON", '{"type": "object", "title": "t"}', '{"title":"t","type":"object"}', True),
+        ("JSON", '{"type": "object"}', '{"type": "array"}', False),
+        ("PROTOBUF", PROTO, PROTO.replace("; ", "; // comment\n  "), True),
+        pytest.param("PROTOBUF", PROTO, PROTO.replace("id = 1", "id = 2"), False, marks=pytest.mark.slow),
+    ],
+)
+def test_layout_does_not_count(monkeypatch, has_libraries, kind, one, other, expected):
+    if not has_libraries:
+        monkeypatch.setattr(meaning, "parse", lambda _: __import__("a_library_that_is_missing"))
+    source, target = with_schema(kind, one), with_schema(kind, other)
+    assert is_same(source.find(1), source, target.find(1), target) == expected
+
+
+def test_another_spelling_of_avro_is_the_same():
+    source, target = with_schema("AVRO", AVRO), with_schema("AVRO", AVRO.replace('"R", "namespace": "n"', '"n.R"'))
+    assert is_same(source.find(1), source, target.find(1), target)
+
+
+def test_an_id_with_two_schemas_is_neither():
+    source = with_schema("AVRO", '"long"')
+    target = registry(("s", 1, {"id": 1, "schema": '"long"'}), ("t", 1, {"id": 1, "schema": '"int"'}))
+    assert not is_same(source.find(1), source, target.find(1), target)
+
+
+def test_only_a_permanent_deletion_ends_an_id():
+    fields = {"id": 1, "schema": '"long"'}
+    assert registry(("s", 1, fields), ("s", 1, {**fields, "deleted": True})).find(1)
+    assert registry(("s", 1, fields), ("t", 1, fields), ("s", 1, None)).find(1)
+    assert not registry(("s", 1, fields), ("s", 1, None)).find(1)
+
+
+def test_other_records_are_skipped():
+    schemas = registry((":.context:s", 1, {"id": 1, "schema": '"long"'}), ("s", 1, {"id": "x"}))
+    for key in (None, b"[]", b"\xff", json.dumps({"keytype": "CONFIG", "subject": None}).encode()):
+        schemas.apply(key, b"{}")
+    assert (schemas.by_name, schemas.in_contexts) == ({}, {("s", 1)})
+
+
+def test_a_version_that_the_source_has_used_again_is_no_collision():
+    first = ("s", 1, {"id": 1, "schema": '"long"'})
+    assert (
+        find_collision(registry(first, ("s", 1, None), ("s", 1, {"id": 2, "schema": '"int"'})), registry(first)) is None
+    )
+
+
+@pytest.mark.parametrize(
+    ("kind", "text", "payload"),
+    [
+        ("AVRO", AVRO, b"\2"),
+        ("JSON", "{}", b"{}"),
+        pytest.param("PROTOBUF", PROTO, b"\0\x08\1", marks=pytest.mark.slow),
+    ],
+)
+def test_binary_data_does_not_fit(kind, text, payload):
+    schemas = with_schema(kind, text)
+    assert count_fitting(schemas.find(1), schemas, [b"\0\0\0\0\1" + each for each in (payload, b"\7\xff\xff")]) == 1

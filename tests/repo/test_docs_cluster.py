@@ -108,5 +108,8 @@ def test_the_commands_of_the_page_on_topics(servers, tmp_path: Path) -> None:
             # The prompt is for terminals only, and shows what was typed.
             expected = [line for line in expected if line not in typed and "Ctrl-D" not in line]
         printed = (done.stdout + done.stderr).splitlines()
+        if command.endswith("topic list"):
+            # A terminal does not get the last column.
+            printed = [line.rsplit(maxsplit=1)[0] for line in printed]
         assert set(expected) <= set(printed), f"{command}: {printed}"
     assert {each.value for each in broker.records("copy")} == {line.encode() for line in typed}

@@ -99,3 +99,9 @@ def test_commands_and_screens_agree(cluster: Cluster, visitor: Visitor, name: st
 def test_a_broker_is_not_late_with_a_replica_that_it_is_given(cluster: Cluster, visitor: Visitor) -> None:
     assert [row["late"] for row in visitor.ask("GET", "shop/brokers")[1]["brokers"]] == [0, 0]
     assert [row["not_in_sync"] for row in run(cluster, "cluster status")[0]["brokers"][:2]] == [0, 0]
+
+
+def test_a_script_finds_both_released_titles_of_the_size(cluster: Cluster) -> None:
+    lines = CliRunner().invoke(corral, ["topic", "list", "-b", cluster.addresses[1]]).stdout.splitlines()
+    assert lines[0].split() == ["TOPIC", "PARTITIONS", "REPLICAS", "OFFSETS", "RECORDS"]
+    assert lines[-1].split() == ["reassigning", "1", "2", "10", "10"]

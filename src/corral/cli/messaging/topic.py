@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import sys
 from typing import TYPE_CHECKING
 
 import click
@@ -86,8 +87,14 @@ def list_topics(cluster: Cluster, internal: bool, as_json: bool) -> None:
         known = [ranges[partition] for partition in state.topic_partitions if partition in ranges]
         records = sum(end - first for first, end in known) if len(known) == len(state.partitions) else None
         rows.append((state.name, len(state.partitions), state.replication_factor, records))
-    # Scripts rely on the key in JSON.
-    print_rows(("TOPIC", "PARTITIONS", "REPLICAS", "RECORDS" if as_json else "OFFSETS"), rows, as_json=as_json)
+    columns = ("TOPIC", "PARTITIONS", "REPLICAS")
+    if as_json:
+        print_rows((*columns, "RECORDS"), rows, as_json=True)
+    elif sys.stdout.isatty():
+        print_rows((*columns, "OFFSETS"), rows, as_json=False)
+    else:
+        # Releases have had both titles, and scripts find a column by its title.
+        print_rows((*columns, "OFFSETS", "RECORDS"), [(*row, row[-1]) for row in rows], as_json=False)
 
 
 @topic.command()

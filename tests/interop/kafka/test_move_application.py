@@ -10,8 +10,9 @@ import json
 import os
 import subprocess
 import sys
+import time
 from collections import defaultdict
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 from confluent_kafka import Consumer, Producer
@@ -45,19 +46,38 @@ def avro(name, *fields):
     return json.dumps({"type": "record", "name": name, "fields": rows})
 
 
+def payment_class():
+    """A message that imports another file, so that its schema has a reference."""
+    from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+
+    pool, field = descriptor_pool.DescriptorPool(), descriptor_pb2.FieldDescriptorProto
+    number = {"label": field.LABEL_OPTIONAL, "type": field.TYPE_INT64, "number": 1}
+    money = {"label": field.LABEL_OPTIONAL, "type": field.TYPE_MESSAGE, "number": 2, "type_name": ".Money"}
+    for name, imports, fields in (
+        ("Money", [], [field(name="cents", **number)]),
+        ("Payment", ["Money.proto"], [field(name="number", **number), field(name="money", **money)]),
+    ):
+        messages = [descriptor_pb2.DescriptorProto(name=name, field=fields)]
+        file = {"name": f"{name}.proto", "syntax": "proto3", "dependency": imports, "message_type": messages}
+        pool.Add(descriptor_pb2.FileDescriptorProto(**file))
+    return message_factory.GetMessageClass(pool.FindMessageTypeByName("Payment"))
+
+
 class Shop:
     """Writes numbered records, and remembers what each group has read."""
 
-    def __init__(self):
-        from google.protobuf.duration_pb2 import Duration
-
-        self._message = Duration
+    def __init__(self, stack):
+        self._stack = stack
+        self._message = payment_class()
         self.written = defaultdict(list)
         self.read = {group: defaultdict(list) for group in ("billing", "shipping")}
 
+    def _connect(self, url):
+        return self._stack.enter_context(confluent().SchemaRegistryClient({"url": url}))
+
     def produce(self, site, *further_fields):
         address, url = site
-        client, first = confluent().SchemaRegistryClient({"url": url}), sum(map(len, self.written.values()))
+        client, first = self._connect(url), sum(map(len, self.written.values()))
         serializers = {
             "orders": confluent(".avro").AvroSerializer(client, avro("Order", "number", "cents", *further_fields)),
             "prices": confluent(".avro").AvroSerializer(client, avro("Price", "cents", "number")),
@@ -67,7 +87,7 @@ class Shop:
         for number in range(first, first + ROUND * len(TOPICS)):
             topic, cents = [*TOPICS][number % len(TOPICS)], number + 4999
             value = {"number": number, "cents": cents}
-            value = self._message(seconds=number, nanos=cents) if topic == "payments" else value
+            value = self._message(number=number, money={"cents": cents}) if topic == "payments" else value
             partition = number % TOPICS[topic][0]
             data = serializers[topic](value, SerializationContext(topic, "value"))
             producer.produce(topic, data, b"k%d" % (number % 7), partition)
@@ -77,7 +97,7 @@ class Shop:
     def consume(self, group, site, *, leaving=0):
         """Read all but some records with a new consumer, which has no other schemas than its registry's."""
         address, url = site
-        client, read = confluent().SchemaRegistryClient({"url": url}), self.read[group]
+        client, read = self._connect(url), self.read[group]
         of_avro = confluent(".avro").AvroDeserializer(client)
         of_protobuf = confluent(".protobuf").ProtobufDeserializer(self._message, schema_registry_client=client)
         settings = {"group.id": group, "enable.auto.commit": False, "isolation.level": "read_committed"}
@@ -89,7 +109,7 @@ class Shop:
                 context = SerializationContext(message.topic(), "value")
                 if message.topic() == "payments":
                     payment = of_protobuf(message.value(), context)
-                    value = {"number": payment.seconds, "cents": payment.nanos}
+                    value = {"number": payment.number, "cents": payment.money.cents}
                 else:
                     value = of_avro(message.value(), context)
                 read[message.topic(), message.partition()].append((value["number"], value["cents"]))
@@ -99,7 +119,9 @@ class Shop:
 
         with closing(Consumer({"bootstrap.servers": address, **settings})) as consumer:
             consumer.subscribe([*TOPICS])
-            wait_until(is_done)
+            deadline = time.monotonic() + LIMIT_S
+            while not is_done():
+                assert time.monotonic() < deadline, read
 
 
 def move(source, target, *arguments):
@@ -127,13 +149,14 @@ def following(source, target):
 
 
 def test_there_and_back(tmp_path):
-    shop = Shop()
     with (
         KraftBroker(tmp_path) as kafka,
         SchemaRegistry(kafka.address) as old_registry,
         Broker() as broker,
         SchemaRegistry(broker.address) as new_registry,
+        ExitStack() as stack,
     ):
+        shop = Shop(stack)
         old, new = (kafka.address, old_registry.url), (broker.address, new_registry.url)
         admin = AdminClient({"bootstrap.servers": kafka.address})
         topics = [NewTopic(name, count, 1, config=config) for name, (count, config) in TOPICS.items()]

@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 import re
 import zlib
+from collections.abc import Mapping
 from dataclasses import dataclass, field, fields, replace
 from enum import Enum
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.selection import Selection
@@ -18,9 +19,6 @@ from corral.system.input_files import read_input_text
 from corral.system.net.urls import parse_url
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.fields import Fields
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 
 class ConflictRule(Enum):

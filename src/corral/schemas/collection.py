@@ -5,7 +5,8 @@ from __future__ import annotations
 import hashlib
 import threading
 from collections import OrderedDict
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from pathlib import Path
+from typing import Any, Final, NamedTuple, Protocol
 
 from corral.schemas.encoding import Encoder
 from corral.schemas.framing import (
@@ -23,9 +24,6 @@ from corral.schemas.protobuf_fields import read_fields
 from corral.schemas.protobuf_values import View
 from corral.schemas.registry import find_latest, load_schema
 from corral.system.input_files import read_input_text
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 _GIVEN_MAX: Final = 200
 

@@ -7,9 +7,10 @@ import json
 import re
 import subprocess
 import tempfile
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, BinaryIO, Final, NamedTuple
+from typing import Any, BinaryIO, Final, NamedTuple
 
 from corral.schemas.avro_reading import drop_invalid_decimal, inline, make_reader
 from corral.schemas.avro_values import to_avro
@@ -25,9 +26,6 @@ from corral.schemas.protobuf_values import View, from_dict, to_dict
 from corral.system.child_python import python_command
 from corral.system.documents import parse_json
 from corral.system.extras import install_hint
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
 
 _SCHEMA_NESTING_MAX: Final = 900
 """Python's parser gives up soon after. Other registries accept deeper schemas than Corral's."""

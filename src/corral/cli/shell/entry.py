@@ -9,6 +9,7 @@ import os
 import sys
 import threading
 from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -25,7 +26,6 @@ from corral.system.input_files import FILE_BYTES_MAX, TooLargeError, read_line
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-    from pathlib import Path
     from ssl import SSLContext
 
     from corral.client.security import KerberosLogin, Login

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import ssl
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -15,7 +16,6 @@ from corral.system.input_files import read_input
 from corral.system.settings.redaction import redact_url
 
 if TYPE_CHECKING:
-    import ssl
     from collections.abc import Sequence
 
     import jwt

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import json
 import time
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from pathlib import Path
+from typing import Any, Final
 
 from corral.jute.primitives import Reader, decode_text
 from corral.jute.records import Acl, StatPersisted
@@ -17,10 +19,6 @@ from corral.zookeeper.storage.files import SnapshotFile, parse_snapshot
 from corral.zookeeper.storage.snapshot import HEADER, MAGIC, SMALLEST, VERSION, SnapshotReader, Trailer
 from corral.zookeeper.storage.snapshot_file import read_snapshot_bytes
 from corral.zookeeper.tree.acl import OPEN_ACL, OPEN_ACL_ID, decode_acl
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 MASK_64: Final = (1 << 64) - 1
 

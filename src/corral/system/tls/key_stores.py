@@ -11,13 +11,11 @@ import re
 import ssl
 import struct
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from pathlib import Path
+from typing import Any, Final, NamedTuple
 
 from corral.system.input_files import read_input, read_input_text
 from corral.system.settings.errors import ConfigError
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 _SUFFIXES: Final = {".pem": "PEM", ".p12": "PKCS12", ".jks": "JKS"}
 _CERTIFICATE: Final = re.compile(rb"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)

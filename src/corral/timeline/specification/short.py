@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.system.input_files import read_input_text
@@ -17,7 +18,6 @@ from corral.timeline.specification.model import Envelope, Format, Function, Meas
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
-    from pathlib import Path
 
     from corral.timeline.specification import model
 

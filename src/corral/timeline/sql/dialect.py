@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from itertools import islice
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import Any, ClassVar, Final
 
 from sqlglot import exp
 from sqlglot.dialects.druid import Druid
@@ -15,9 +16,6 @@ from sqlglot.tokenizer_core import TokenType
 from corral.timeline.expressions.syntax import TOKENS_MAX
 from corral.timeline.sql.errors import PlanError, SqlSyntaxError
 from corral.timeline.sql.parameters import Parameter, as_literal
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 _DruidParser: Final = Druid.Parser
 _SPECIAL_SYNTAX: Final = (

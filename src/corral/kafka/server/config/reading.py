@@ -9,9 +9,10 @@ from __future__ import annotations
 import contextlib
 import logging
 import re
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from corral.client.security import read_security
 from corral.kafka.log.checkpoints import META_PROPERTIES
@@ -32,9 +33,6 @@ from corral.system.settings.providers import ALLOWED_CLASSES, Providers, is_prov
 from corral.system.settings.redaction import redact_text, redact_value
 from corral.system.settings.sources import PROPERTY_MARK, Entry, Layer, entries_of_file, entries_of_flags
 from corral.system.tls.contexts import make_context
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
 
 __all__ = ["FLAG_VARIABLES", "SETTING_FIELDS", "Reading", "overridden", "read"]
 

@@ -7,9 +7,10 @@ with their passwords.
 from __future__ import annotations
 
 import stat
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from corral.sasl.jaas import JaasError, LoginModule, parse_jaas_file
 from corral.sasl.kerberos import MODULE as KERBEROS_MODULE
@@ -17,9 +18,6 @@ from corral.sasl.kerberos import KerberosError, Keys
 from corral.system.input_files import read_input_text
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.sources import system_properties
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
 
 FILE_KEY: Final = "java.security.auth.login.config"
 _SECTION_KEY: Final = "sasl.serverconfig"

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import subprocess
 import sys
-from typing import TYPE_CHECKING
+from functools import partial
+from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
@@ -18,22 +20,35 @@ from corral.mysql.sinks.topic_positions import TopicPositions
 from corral.mysql.sinks.topic_producer import TopicProducer
 from corral.mysql.source.snapshot import Phase, TableState
 from corral.system.clock import REAL_CLOCK
-from corral.testing import Broker, Server
-from tests.released.archives import unpack
-from tests.released.write_data import CORRAL, FIRST_TIME_MS, LASTING_OFFSETS, NODES, run_task, write_rows
+from corral.testing import Broker, SchemaRegistry, Server
+from tests.released.archives import RELEASES, unpack
+from tests.released.write_data import (
+    CORRAL,
+    FIRST_TIME_MS,
+    LASTING_OFFSETS,
+    MONEY,
+    NODES,
+    NOTED_ORDER,
+    call,
+    run_task,
+    tiers_in,
+    write_rows,
+    write_values,
+)
 from tests.support.nodes import Nodes
-
-if TYPE_CHECKING:
-    from pathlib import Path
+from tests.support.waiting import until
 
 WAIT_S = 60
+LATER = RELEASES[2:]
+"""The releases with nodes, backups, Iceberg tables and a replicator's positions."""
+LAST_IS_FAST = [*(pytest.param(release, marks=pytest.mark.slow) for release in LATER[:-1]), LATER[-1]]
 ICEBERG = [
     pytest.mark.extra("iceberg"),
     pytest.mark.skipif(sys.platform != "linux", reason="the paths of the tables begin with /proc"),
 ]
 
 
-@pytest.mark.parametrize("release", ["9f77803", "d506e1c", "5b2165e"])
+@pytest.mark.parametrize("release", RELEASES)
 def test_znodes(release, tmp_path):
     data = unpack(release, tmp_path) / "zookeeper"
     with Server(data_dir=data) as server, corral.sync.connect(server.address) as zk:
@@ -85,7 +100,7 @@ def check_topics_transactions_and_offsets(servers: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("release", "name"), [("d506e1c", "broker"), ("5b2165e", "broker"), ("5b2165e", "broker-stopped")]
+    ("release", "name"), [("d506e1c", "broker"), *itertools.product(LATER, ["broker", "broker-stopped"])]
 )
 def test_a_broker(tmp_path, release, name):
     with Broker(data_dir=unpack(release, tmp_path) / name, properties=LASTING_OFFSETS) as broker:
@@ -93,20 +108,24 @@ def test_a_broker(tmp_path, release, name):
 
 
 @pytest.mark.parametrize("name", [pytest.param("nodes", marks=pytest.mark.slow), "nodes-stopped"])
-def test_three_nodes(tmp_path, name):
+@pytest.mark.parametrize("release", LAST_IS_FAST)
+def test_three_nodes(tmp_path, release, name):
     async def scenario() -> None:
-        async with Nodes(unpack("5b2165e", tmp_path) / name, NODES) as nodes:
+        async with Nodes(unpack(release, tmp_path) / name, NODES) as nodes:
             settings = ["min.insync.replicas=2", *map("=".join, LASTING_OFFSETS.items())]
             for node in NODES:
                 nodes.write(node, nodes.voters(*NODES), *settings, roles="broker,controller")
             await nodes.start(*NODES)
             await asyncio.to_thread(check_topics_transactions_and_offsets, nodes.brokers[1])
+            # Node 3 of 3430eaf4 was stopped when this topic was deleted.
+            await until(lambda: not (nodes.data(3) / "deleted-0").exists())
 
     asyncio.run(scenario())
 
 
-def test_a_backup(tmp_path):
-    backup = unpack("5b2165e", tmp_path) / "backup"
+@pytest.mark.parametrize("release", LAST_IS_FAST)
+def test_a_backup(tmp_path, release):
+    backup = unpack(release, tmp_path) / "backup"
     with Server() as server, Broker() as broker:
         targets = ["--zookeeper", server.address, "-b", broker.bootstrap_servers]
         subprocess.run([*CORRAL, "restore", "--yes", backup, *targets], check=True)
@@ -115,9 +134,10 @@ def test_a_backup(tmp_path):
         check_topics_transactions_and_offsets(broker.bootstrap_servers)
 
 
-def test_the_positions_of_a_replicator(tmp_path):
+@pytest.mark.parametrize("release", LAST_IS_FAST)
+def test_the_positions_of_a_replicator(tmp_path, release):
     positions, table = TopicPositions("shop", "crm", TopicProducer("shop", {}, REAL_CLOCK)), ("shop", "orders")
-    with Broker(data_dir=unpack("5b2165e", tmp_path) / "broker") as broker:
+    with Broker(data_dir=unpack(release, tmp_path) / "broker") as broker:
         reached = positions.read(ClientProperties(bootstrap_servers=broker.bootstrap_servers))
     assert reached.position == Position("binlog.000002", 4711, "0-1-42", "1", file_created=1000, latest_s=2000)
     assert reached.tables == {table: TableState(Phase.COPYING, "`id` > 7", 7)}
@@ -133,8 +153,9 @@ def select(data: Path, query: str) -> list[str]:
 
 
 @pytest.mark.parametrize("name", ["timeline", pytest.param("iceberg", marks=ICEBERG)])
-def test_datasources_with_row_state_and_discovered_columns(tmp_path, name):
-    with Broker(data_dir=unpack("5b2165e", tmp_path) / "broker") as broker:
+@pytest.mark.parametrize("release", LAST_IS_FAST)
+def test_datasources_with_row_state_and_discovered_columns(tmp_path, release, name):
+    with Broker(data_dir=unpack(release, tmp_path) / "broker") as broker:
         write_rows(broker.bootstrap_servers, {2: 25, 3: 100})
         run_task(tmp_path, broker.bootstrap_servers, "changes", name)
     assert select(tmp_path / name, "SELECT SUM(orders), SUM(size) FROM changes") == ["3,135"]
@@ -146,8 +167,8 @@ def test_datasources_with_row_state_and_discovered_columns(tmp_path, name):
     [
         ("d506e1c", "timeline", False),
         pytest.param("d506e1c", "timeline", True, marks=pytest.mark.extra("iceberg")),
-        ("5b2165e", "timeline", False),
-        pytest.param("5b2165e", "iceberg", False, marks=ICEBERG),
+        *((release, "timeline", False) for release in LATER),
+        *(pytest.param(release, "iceberg", False, marks=ICEBERG) for release in LATER),
     ],
 )
 def test_timeline(tmp_path, release, name, is_converted):
@@ -162,3 +183,84 @@ def test_timeline(tmp_path, release, name, is_converted):
         *exact, distinct = row.split(",")
         assert exact == [f"r{region}", str(len(sizes)), str(sum(sizes))]
         assert int(distinct) == pytest.approx(len(sizes), rel=0.2)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["timeline", pytest.param("iceberg", marks=ICEBERG)])
+def test_discovered_doubles_booleans_and_lists(tmp_path, name):
+    with Broker(data_dir=unpack("3430eaf4", tmp_path) / "registry") as broker:
+        write_values(str(broker.address), "typed", [json.dumps({"price": 100, "paid": True, "tags": ["b"]})])
+        run_task(tmp_path, broker.address, "typed", name)
+    query = "SELECT SUM(price), COUNT(*) FILTER (WHERE paid), COUNT(*) FILTER (WHERE tags = 'b') FROM typed"
+    assert select(tmp_path / name, query) == ["111.75,2,2"]
+
+
+def test_transactions_of_keeper(tmp_path):
+    with (
+        Server(data_dir=unpack("3430eaf4", tmp_path) / "zookeeper") as server,
+        corral.sync.connect(server.address) as zk,
+    ):
+        assert (zk.get_children("/keeper-app"), zk.get("/keeper-app/new").data) == (["new"], b"first")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_a_registry(tmp_path, is_restored):
+    unpack("3430eaf4", tmp_path)
+    with Broker(data_dir=None if is_restored else tmp_path / "registry") as broker:
+        if is_restored:
+            subprocess.run([*CORRAL, "restore", "--yes", tmp_path / "backup-schemas", "-b", broker.address], check=True)
+        with SchemaRegistry(broker.address) as registry:
+            get = partial(call, registry.url, "GET")
+            assert get("subjects") == ["money", "price", "sales-value"]
+            assert get("subjects?deleted=true") == ["hidden", "money", "price", "sales-value"]
+            latest = get("subjects/sales-value/versions/latest")
+            assert (latest["id"], latest["version"], json.loads(latest["schema"])) == (2, 2, NOTED_ORDER)
+            assert get("subjects/money/versions/1/referencedby") == [4]
+            assert [get(path)["compatibilityLevel"] for path in ("config", "config/price")] == ["FULL", "NONE"]
+            assert get("mode/money") == {"mode": "READONLY"}
+            assert call(registry.url, "POST", "subjects/money", {"schemaType": "PROTOBUF", "schema": MONEY})["id"] == 3
+            # The id 6 was deleted for good, and is not given again.
+            assert call(registry.url, "POST", "subjects/new/versions", {"schema": '"string"'})["id"] == 7
+            consume = [*CORRAL, "topic", "consume", "sales", "-b", broker.address, "--schema-registry", registry.url]
+            values = subprocess.check_output([*consume, "-n", "2"]).splitlines()
+        assert list(map(json.loads, values)) == [{"id": 7}, {"id": 8, "note": "a"}]
+
+
+def values_of(broker: Broker, topic: str, partition: int = 0) -> list[bytes]:
+    consumer = Consumer({"bootstrap.servers": broker.address, "group.id": "reader", "enable.partition.eof": True})
+    try:
+        return [record.value() for record in read_all(consumer, topic, partition)]
+    finally:
+        consumer.close()
+
+
+def test_tiered_storage(tmp_path):
+    with Broker(data_dir=unpack("3430eaf4", tmp_path) / "tiers", properties=tiers_in(tmp_path)) as broker:
+        write_values(str(broker.address), "old", ["20"])
+        assert list(map(int, values_of(broker, "old"))) == list(range(21))
+
+
+def test_a_log_with_known_damage(tmp_path):
+    with Broker(data_dir=unpack("3430eaf4", tmp_path) / "broker-damaged") as broker:
+        assert list(map(int, values_of(broker, "holed"))) == [0, 1, 2, *range(6, 13)]
+
+
+@pytest.mark.slow
+def test_a_move_continues(tmp_path):
+    unpack("3430eaf4", tmp_path)
+    with (
+        Broker(data_dir=tmp_path / "move-from", properties=LASTING_OFFSETS) as source,
+        Broker(data_dir=tmp_path / "move-to") as target,
+    ):
+        write_values(str(source.address), "payments", ["later"])
+        for step in (["run", "--once"], ["verify"], ["cutover", "billing"]):
+            subprocess.run([*CORRAL, "move", *step, "--from", source.address, "--to", target.address], check=True)
+        assert values_of(target, "payments") == [b"kept", b"later"]
+        billing = Consumer({"bootstrap.servers": target.address, "group.id": "billing"})
+        try:
+            (committed,) = billing.committed([TopicPartition("orders", 0)], WAIT_S)
+            billing.assign([committed])
+            assert billing.poll(WAIT_S).key() == b"k14"
+        finally:
+            billing.close()

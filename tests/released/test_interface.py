@@ -12,10 +12,10 @@ import pytest
 import corral
 from corral.client.watches import Lasting
 from corral.testing import Broker, Server
+from tests.released.archives import RELEASES
 from tests.released.interface import interface
 from tests.support.interop.peers import free_port
 
-RELEASES = ("9f77803", "d506e1c", "5b2165e")
 NEVER_WORKED = {
     # It waited for ever for the future that it had just made.
     "name corral.sync.Client.future()",

@@ -19,13 +19,18 @@ import sys
 import tarfile
 import tempfile
 import time
+import urllib.request
 from contextlib import contextmanager
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from kazoo.client import KazooClient
 from kazoo.security import make_digest_acl
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
 
 CORRAL = (sys.executable, "-m", "corral")
 FIRST_TIME_MS = 1_700_000_000_000
@@ -41,11 +46,72 @@ TASKS = {
     "changes": f'topic = "changes"\nformat = "changes"\n{_ROLLUP}',
     "discovered": 'name = "discovered"\ntopic = "orders"\nrollup = false\ndimensions = "all"\n',
 }
+TYPED_TASK = 'topic = "typed"\nrollup = false\ndimensions = "all"\n'
+TIERS = {"remote.log.storage.system.enable": "true", "remote.log.manager.task.interval.ms": "100"}
+ORDER = {"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]}
+NOTED_ORDER = ORDER | {"fields": [*ORDER["fields"], {"name": "note", "type": "string", "default": ""}]}
+MONEY = 'syntax = "proto3";\nmessage Money { int64 cents = 1; }\n'
+PRICE = 'syntax = "proto3";\nimport "money.proto";\nmessage Price { Money net = 1; }\n'
+REGISTRY_REQUESTS = (
+    ("POST", "subjects/sales-value/versions", {"schema": json.dumps(ORDER)}),
+    ("POST", "subjects/sales-value/versions", {"schema": json.dumps(NOTED_ORDER)}),
+    ("POST", "subjects/money/versions", {"schemaType": "PROTOBUF", "schema": MONEY}),
+    (
+        "POST",
+        "subjects/price/versions",
+        {
+            "schemaType": "PROTOBUF",
+            "schema": PRICE,
+            "references": [{"name": "money.proto", "subject": "money", "version": 1}],
+        },
+    ),
+    ("POST", "subjects/hidden/versions", {"schemaType": "JSON", "schema": '{"type":"string"}'}),
+    ("POST", "subjects/gone/versions", {"schema": '"int"'}),
+    ("DELETE", "subjects/hidden", None),
+    ("DELETE", "subjects/gone", None),
+    ("DELETE", "subjects/gone?permanent=true", None),
+    ("PUT", "config", {"compatibility": "FULL"}),
+    ("PUT", "config/price", {"compatibility": "NONE"}),
+    ("PUT", "mode/money", {"mode": "READONLY"}),
+)
 
 
 def free_port() -> int:
     with socket.create_server(("127.0.0.1", 0)) as probe:
         return probe.getsockname()[1]
+
+
+def has_registry() -> bool:
+    """The release that brought the registry also brought all that :func:`write_third_formats` stores."""
+    return importlib.util.find_spec("corral.registry") is not None
+
+
+def wait_until(condition: Callable[[], object]) -> None:
+    for _ in range(600):
+        if condition():
+            return
+        time.sleep(0.2)
+    raise TimeoutError(condition)
+
+
+def call(url: str, method: str, path: str, body: object = None) -> object:
+    """The JSON that a registry responds with."""
+    content = None if body is None else json.dumps(body).encode()
+    request = urllib.request.Request(f"{url}/{path}", content, {"content-type": "application/json"}, method=method)
+    with urllib.request.urlopen(request, timeout=60) as response:
+        return json.load(response)
+
+
+def write_values(servers: str, topic: str, values: Iterable[bytes | str], **new_topic: str) -> None:
+    """Each value is a batch. With settings, whose dots are underscores, the topic is created first."""
+    if new_topic:
+        admin = AdminClient({"bootstrap.servers": servers})
+        settings = {key.replace("_", "."): value for key, value in new_topic.items()}
+        admin.create_topics([NewTopic(topic, 1, config=settings)])[topic].result()
+    producer = Producer({"bootstrap.servers": servers, "linger.ms": 0})
+    for value in values:
+        producer.produce(topic, value, timestamp=FIRST_TIME_MS)
+        assert producer.flush(60) == 0
 
 
 def write_znodes(port: int) -> None:
@@ -99,7 +165,7 @@ def write_records(servers: str) -> None:
 
 def run_task(root: Path, servers: str, name: str, data_dir: str, *options: str) -> None:
     task = root / f"{name}.toml"
-    task.write_text(f'servers = "{servers}"\n{TASKS[name]}')
+    task.write_text(f'servers = "{servers}"\n{TASKS.get(name, TYPED_TASK)}')
     command = [*CORRAL, "timeline", "run", task.name, "--once", "--data-dir", data_dir, *options]
     subprocess.run(command, cwd=root, check=True)
     task.unlink()
@@ -125,8 +191,9 @@ def write_positions(servers: str) -> None:
     from corral.mysql.sinks.topic_positions import TopicPositions
     from corral.mysql.sinks.topic_producer import TopicProducer
     from corral.mysql.source.snapshot import Phase, TableState
+    from corral.system.clock import REAL_CLOCK
 
-    table, producer = TableName("shop", "orders"), TopicProducer("shop", {})
+    table, producer = TableName("shop", "orders"), TopicProducer("shop", {}, *[REAL_CLOCK] * has_registry())
     positions = TopicPositions("shop", "crm", producer)
     producer.take_over(ClientProperties(bootstrap_servers=servers), "murmur2_random")
     positions.read(ClientProperties(bootstrap_servers=servers))
@@ -154,13 +221,67 @@ def write_second_formats(root: Path, servers: str, zookeeper: str) -> None:
     write_positions(servers)
 
 
+def write_third_formats(root: Path) -> None:
+    from corral.testing import Broker, SchemaRegistry
+
+    with Broker(data_dir=root / "registry") as broker, SchemaRegistry(broker.address) as registry:
+        servers = str(broker.address)
+        for request in REGISTRY_REQUESTS:
+            call(registry.url, *request)
+        # Order 7 with schema 1, and order 8 with the note "a" and schema 2.
+        write_values(servers, "sales", [b"\0\0\0\0\1\x0e", b"\0\0\0\0\2\x10\2a"], retention_ms="-1")
+        subprocess.run([*CORRAL, "backup", "backup-schemas", "-b", servers], cwd=root, check=True)
+        typed = [{"price": 1.5, "paid": True, "tags": ["a", "b"]}, {"price": 10.25, "paid": False, "tags": []}]
+        write_values(servers, "typed", map(json.dumps, typed), retention_ms="-1")
+        run_task(root, servers, "typed", "timeline")
+        run_task(root, servers, "typed", "iceberg", "--warehouse", WAREHOUSE)
+
+    (root / "store").mkdir()
+    with Broker(data_dir=root / "tiers", properties=tiers_in(root)) as broker:
+        tiered = {"remote_storage_enable": "true", "local_retention_bytes": "1", "segment_bytes": "1024"}
+        write_values(str(broker.address), "old", (f"{n:200}" for n in range(20)), retention_ms="-1", **tiered)
+        wait_until(lambda: len(list(root.glob("tiers/**/old-0/*.log"))) == 1)
+
+    with Broker(data_dir=root / "move-from") as source, Broker(data_dir=root / "move-to") as target:
+        write_records(str(source.address))
+        clusters = ["--from", source.address, "--to", target.address]
+        subprocess.run([*CORRAL, "move", "run", "--once", *clusters], check=True)
+
+    damaged = root / "broker-damaged"
+    with Broker(data_dir=damaged) as broker:
+        write_values(
+            str(broker.address), "holed", (f"{n:200}" for n in range(12)), retention_ms="-1", segment_bytes="1024"
+        )
+    for file in damaged.glob("**/holed-0/00000000000000000003.*"):
+        file.unlink()
+    with Broker(data_dir=damaged) as broker:
+        write_values(str(broker.address), "holed", ["12"])
+    assert list(damaged.glob("**/known-damage"))
+
+
+def tiers_in(root: Path) -> dict[str, str]:
+    location = {"remote.log.storage.location": f"file://{root}/store", "log.retention.check.interval.ms": "100"}
+    return TIERS | location | {"log.initial.task.delay.ms": "0"}
+
+
+def write_keeper_transactions(port: int) -> None:
+    import corral.sync
+
+    with corral.sync.connect(f"127.0.0.1:{port}") as zk:
+        zk.create("/keeper-app/old/child", b"", parents=True)
+        with zk.transaction() as transaction:
+            transaction.create_if_absent("/keeper-app/new", b"first")
+            transaction.create_if_absent("/keeper-app/new", b"second")
+            transaction.delete_tree("/keeper-app/old")
+
+
 @contextmanager
 def running(root: Path, end: signal.Signals, *commands: list[str]):
     processes = [subprocess.Popen([*CORRAL, *command], cwd=root, process_group=0) for command in commands]
     try:
-        yield
+        yield processes
     finally:
-        for process in processes:
+        for process in (each for each in processes if each.poll() is None):
             # A node's child would stop cleanly if it outlived the node.
             (os.killpg if end is signal.SIGKILL else os.kill)(process.pid, end)
         for process in processes:
@@ -185,13 +306,21 @@ def write_nodes(directory: Path, end: signal.Signals) -> None:
             "controller.listener.names=CONTROLLER\ndefault.replication.factor=3\nmin.insync.replicas=2\n"
             "offsets.topic.num.partitions=2\ntransaction.state.log.num.partitions=2\n"
         )
-    with running(directory, end, *(["broker", f"{node}.properties"] for node in NODES)):
+    with running(directory, end, *(["broker", f"{node}.properties"] for node in NODES)) as processes:
         admin = AdminClient({"bootstrap.servers": brokers[1]})
         for _ in range(60):
             if len(admin.list_topics(timeout=60).brokers) == len(NODES):
                 break
             time.sleep(1)
         write_records(brokers[1])
+        if has_registry() and end is signal.SIGTERM:
+            # Node 3 misses a deletion, so the metadata keeps a tombstone for it.
+            write_values(brokers[1], "deleted", ["a"], retention_ms="-1")
+            processes[-1].terminate()
+            processes[-1].wait()
+            admin = AdminClient({"bootstrap.servers": brokers[1]})
+            admin.delete_topics(["deleted"])["deleted"].result()
+            assert list(directory.glob("data-3/deleted-0"))
 
 
 def shorten_padding(root: Path) -> None:
@@ -199,6 +328,9 @@ def shorten_padding(root: Path) -> None:
     for log in root.glob("**/version-2/log.*"):
         content = log.read_bytes()
         os.truncate(log, min(len(content), len(content.rstrip(b"\0")) + 4096))
+    # A broker fills its reserve again.
+    for reserve in root.glob("**/corral-reserve"):
+        os.truncate(reserve, 4096)
 
 
 def without_owner(member: tarfile.TarInfo) -> tarfile.TarInfo:
@@ -219,6 +351,8 @@ def main(archive: str) -> None:
         )
         with running(root, signal.SIGKILL, ["server", configuration.name]):
             write_znodes(port)
+            if has_registry():
+                write_keeper_transactions(port)
             if importlib.util.find_spec("corral.kafka") is not None:
                 with running_broker(root, "broker", signal.SIGKILL) as servers:
                     write_records(servers)
@@ -231,6 +365,8 @@ def main(archive: str) -> None:
                 write_records(servers)
             write_nodes(root / "nodes", signal.SIGKILL)
             write_nodes(root / "nodes-stopped", signal.SIGTERM)
+        if has_registry():
+            write_third_formats(root)
         shorten_padding(root)
         configuration.unlink()
         with tarfile.open(archive, "w:xz") as packed:

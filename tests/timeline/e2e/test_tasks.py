@@ -299,12 +299,31 @@ def test_a_task_whose_records_all_fail_keeps_its_offsets(broker: Broker, tmp_pat
     assert "none of the last 2 records can be read; wrong-0 at offset 0: not JSON" in run_with("", status=1)
     assert "2 records stored" in run_with('format = { type = "csv", columns = ["x", "y"] }', "--once")
     write(broker, "wrong", [b"e,f"])
-    assert "max_unreadable" in run_with("", "--once", status=1)
+    # The stored records do not prove another format right, also not at its second run.
+    for _ in range(2):
+        assert "max_unreadable" in run_with("", "--once", status=1)
     (other := tmp_path / "other.toml").write_text(
         f'topic = "wrong"\nname = "other"\nservers = "{broker.address}"\nstart = "latest"'
     )
     assert run_with("max_unreadable = 1", str(other), "--once") == "Records were skipped: 1 of wrong"
     assert "wrong-0 at offset 3" in run(tmp_path, "errors", "wrong")
+
+
+def test_periodic_runs_skip_damaged_records_until_there_are_100_in_a_row(broker: Broker, tmp_path: Path) -> None:
+    (specification := tmp_path / "rare.toml").write_text(f'topic = "rare"\nservers = "{broker.address}"')
+
+    def run_after(values: list, status: int = 0) -> str:
+        write(broker, "rare", values)
+        return run(tmp_path, "run", str(specification), "--once", status=status)
+
+    create(broker, "rare")
+    assert "1 records stored" in run_after([{"a": 1}])
+    assert "1 cannot be read" in run_after([b"not json"])
+    assert "rare-0 at offset 1" in run(tmp_path, "errors", "rare")
+    assert "98 cannot be read" in run_after([b"not json"] * 98)
+    assert "none of the last 100 records can be read" in run_after([b"not json"], status=1)
+    assert "1 records stored" in run_after([{"a": 2}])
+    assert "1 cannot be read" in run_after([b"not json"])
 
 
 def test_mistakes_are_reported(broker: Broker, tmp_path: Path) -> None:
@@ -318,7 +337,7 @@ def test_mistakes_are_reported(broker: Broker, tmp_path: Path) -> None:
         measures = {{ a = "sum(szie)", b = "sum(size)" }}
     """)
     output = run(tmp_path, "run", str(specification), "--once")
-    assert "1 records stored (1 of them without a value that is wrong)" in output
+    assert "1 records stored (1 of them lack a value that was wrong)" in output
     for shown in (output, run(tmp_path, "status")):
         assert "the field szie; the nearest field is size" in shown
         assert "the field region; the nearest field is after.region" in shown

@@ -105,7 +105,7 @@ def status(home: Path, name: str | None, as_json: bool) -> None:
             click.echo(f"  Iceberg metadata: {table}")
         click.echo(f"  records stored: {counts.processed + counts.processedWithError:,}")
         if counts.processedWithError:
-            click.echo(f"  of these, without a value that is wrong: {counts.processedWithError:,}")
+            click.echo(f"  of these, lacking a value that was wrong: {counts.processedWithError:,}")
         if counts.thrownAway:
             click.echo(f"  thrown away, because they are empty, filtered or of another time: {counts.thrownAway:,}")
         if counts.unparseable:

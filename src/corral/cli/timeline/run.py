@@ -201,7 +201,7 @@ def _summarize(task: Task) -> str:
     counts = task.counts
     summary = f"{task.name}: {counts.processed + counts.processedWithError:,} records stored"
     if counts.processedWithError:
-        summary += f" ({counts.processedWithError:,} of them without a value that is wrong)"
+        summary += f" ({counts.processedWithError:,} of them lack a value that was wrong)"
     reasons = " (tombstones, or filtered by `where` or by time)" if counts.thrownAway else ""
     summary += f", {counts.thrownAway:,} thrown away{reasons}, {counts.unparseable:,} cannot be read"
     if task.missed:

@@ -15,6 +15,7 @@ from corral.timeline.database import readable_manifests
 from corral.timeline.expressions.periods import format_instant
 from corral.timeline.http.errors import ApiError
 from corral.timeline.storage import is_written
+from corral.timeline.tasks.progress import NEW_FORMAT, SERIES
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -161,7 +162,8 @@ class SupervisorRoutes:
         }
 
     def _statistics(self, manifest: Manifest) -> dict[str, Any]:
-        return {"0": {manifest.name: {"movingAverages": {}, "totals": {"buildSegments": dict(manifest.counters)}}}}
+        totals = {name: count for name, count in manifest.counters.items() if name not in (NEW_FORMAT, SERIES)}
+        return {"0": {manifest.name: {"movingAverages": {}, "totals": {"buildSegments": totals}}}}
 
     def _problems(self, manifest: Manifest) -> list[dict[str, Any]]:
         found = problems.read(self._database.directory / manifest.name, manifest)

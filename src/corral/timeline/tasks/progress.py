@@ -16,6 +16,10 @@ if TYPE_CHECKING:
 
 MISSED: Final = "missedOffsets"
 """The counter of offsets that topics deleted before they were read."""
+SERIES: Final = "unparseableInARow"
+"""The counter of records that were skipped since the last usable one."""
+NEW_FORMAT: Final = "formatIsNew"
+"""Among the counters while no record was stored with the present format and time of the specification."""
 
 
 class Progress:
@@ -27,6 +31,7 @@ class Progress:
         self.identities: Mapping[str, Identity] = {}
         self.counts = Counts()
         self.missed = 0
+        self.series = stored.counters.get(SERIES, 0)
         self.is_caught_up = False
         """Whether the task has been at the ends of all its topic partitions."""
         self._base_offsets = dict(stored.offsets)
@@ -43,12 +48,15 @@ class Progress:
         offsets, identities = dict(latest.offsets), dict(latest.identities)
         self._advance(offsets, identities)
         new = self.counts._asdict() | {MISSED: self.missed}
+        state = {SERIES: self.series} if self.series else {}
+        if NEW_FORMAT in latest.counters and not (self.counts.processed or self.counts.processedWithError):
+            state[NEW_FORMAT] = 1
         seen = latest.report.seen | report.seen
         missing = {name: nearest for name, nearest in report.missing.items() if name not in seen}
         return {
             "offsets": offsets,
             "identities": identities,
-            "counters": {name: latest.counters.get(name, 0) + count for name, count in new.items()},
+            "counters": {name: latest.counters.get(name, 0) + count for name, count in new.items()} | state,
             "report": report._replace(
                 seen=seen, missing=missing, has_changes=report.has_changes or latest.report.has_changes
             ),

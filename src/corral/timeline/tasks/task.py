@@ -29,11 +29,11 @@ from corral.timeline.rollup.roller import Counts, Roller
 from corral.timeline.sketch_format import current_format, find_conflict
 from corral.timeline.specification.short import reads_changes, stored_retention
 from corral.timeline.storage import checked_name
-from corral.timeline.tasks.progress import Progress
+from corral.timeline.tasks.progress import NEW_FORMAT, Progress
 from corral.timeline.tasks.reader import Gathered, Reader, Rebind
 from corral.timeline.tasks.sharing import EVERYTHING, NOTHING, Share, joining
 from corral.timeline.tasks.unlogged_changes import describe_refill
-from corral.timeline.tasks.unreadable import UnreadableRecords
+from corral.timeline.tasks.unreadable import UnreadableRecords, reads_alike
 from corral.timeline.tasks.upkeep import FULL_ROWS, Upkeep
 
 if TYPE_CHECKING:
@@ -164,7 +164,10 @@ class Task:
             if data_set.manifest.specification != self.specification.given:
                 # The missing fields were those of the former specification.
                 report = data_set.manifest.report._replace(missing={}, left_out={})
-                data_set.commit(specification=self.specification.given, report=report)
+                counters = dict(data_set.manifest.counters)
+                if counters and not reads_alike(data_set.manifest.specification, self.specification.given):
+                    counters[NEW_FORMAT] = 1
+                data_set.commit(specification=self.specification.given, report=report, counters=counters)
 
     def run(self) -> None:
         """Read and store until the end. Raises TimelineError, StorageError, KafkaException."""
@@ -308,7 +311,13 @@ class Task:
         if is_new or (given.reads_changes and progress.offsets):
             self._store(run)
         has_stored = any(stored.counters.get(name) for name in ("processed", "processedWithError"))
-        unreadable = UnreadableRecords(given.errors_max, is_short=given.is_short, may_wait=self._follows and has_stored)
+        is_proven = has_stored and not self._follows and NEW_FORMAT not in stored.counters
+        unreadable = UnreadableRecords(
+            given.errors_max,
+            is_short=given.is_short,
+            may_wait=self._follows and has_stored,
+            skipped=progress.series if is_proven else None,
+        )
         gather = partial(self._gather, run)
         stored_s = self._clock.monotonic_s()
         self.state = "RUNNING"
@@ -397,6 +406,7 @@ class Task:
             # Not with change records, of which even an unreadable one may have retracted a row.
             self._store(run)
         run.progress.counts = run.progress.counts.plus(rolled.counts)
+        run.progress.series = unreadable.series
         self.counts = self.counts.plus(rolled.counts)
         self._failures += failures
         del self._failures[: -self.specification.errors_kept]

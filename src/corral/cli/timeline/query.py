@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import sys
 from typing import TYPE_CHECKING, Any
 
@@ -52,7 +53,7 @@ def query(
         for warning in statement.warnings:
             click.echo(complete_advice(f"Warning: {warning}"), err=True)
         with run(database, statement) as result:
-            writer = Writer(result, statement, "csv" if as_csv else "objectLines", Headers(names=as_csv))
+            writer = Writer(result, statement, "csv" if as_csv else "objectLines", Headers())
             if not (as_csv or as_json):
                 print_rows(
                     result.columns, [row for rows in result.pieces() for row in writer.convert(rows)], as_json=False
@@ -60,7 +61,8 @@ def query(
                 return
             cells = CsvCells(for_spreadsheet=for_spreadsheet)
             pieces = (list(map(cells.row, rows)) if as_csv else rows for rows in result.pieces())
-            for piece in (writer.begin(), *map(writer.write, pieces)):
+            header = writer.write_names(cells.row(result.columns)) if as_csv else ""
+            for piece in itertools.chain([header], map(writer.write, pieces)):
                 if piece:
                     write_line(piece.removesuffix("\n"))
 

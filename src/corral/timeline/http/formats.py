@@ -91,6 +91,10 @@ class Writer:
             rows += [[sql_type for _, sql_type in self._types]] if self._headers.sql_types else []
         return ("[" if self._is_json else "") + self._join(rows)
 
+    def write_names(self, names: Row) -> str:
+        """A header of CSV with other names than those of the result."""
+        return self._join([names])
+
     def convert(self, rows: Sequence[Row]) -> Sequence[Row]:
         """Some results as numbers, texts and lists. Times are text."""
         if not self._converters or not rows:

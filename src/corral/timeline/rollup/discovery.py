@@ -27,6 +27,7 @@ _INTERNAL: Final = re.compile(
 )
 """The names of the roll-up's own columns, which a record must not be able to take."""
 _SHORT_TYPES: Final = {Kind.LONG: ColumnType.LONG, Kind.DOUBLE: ColumnType.DOUBLE}
+_AS_NUMBER: Final = {Kind.LONG_TEXT: Kind.LONG, Kind.DOUBLE_TEXT: Kind.DOUBLE}
 _DRUID_TYPES: Final = _SHORT_TYPES | {
     Kind.BOOLEAN: ColumnType.LONG,
     Kind.LONG_TEXT: ColumnType.LONG,
@@ -89,6 +90,8 @@ class Dimensions:
         for name, found in zip(fields, table.kinds(list(fields.values())), strict=True):
             if not found:
                 continue
+            if _discovers_text_numbers(given):
+                found = {_AS_NUMBER.get(kind, kind) for kind in found}
             new = Column(name, ColumnType.LONG, is_auto=True) if name in auto else Column(name, ColumnType.STRING)
             scalar = next((scalar for scalar, kinds in _SCALAR_KINDS.items() if found <= kinds), None)
             column = columns.get(name, new._replace(scalar=scalar if given.keeps_records else None))
@@ -99,6 +102,13 @@ class Dimensions:
             if column.type is ColumnType.STRING and not column.is_multi_value:
                 column = column._replace(is_multi_value=table.is_multi_value(fields[name]))
             columns[name] = column
+        if _discovers_text_numbers(given):
+            # Digits that no number holds are an identifier, such as that of a SIM card.
+            doubles = [
+                name for name in fields if name in auto & columns.keys() and columns[name].type is ColumnType.DOUBLE
+            ]
+            for name in compress(doubles, table.has_any([_exceeds_double(fields[name].text) for name in doubles])):
+                columns[name] = columns[name]._replace(type=ColumnType.STRING, scalar=None)
         numbers = [name for name in fields if name in columns and columns[name].scalar is Scalar.NUMBER]
         for name, exceeds in zip(
             numbers, table.has_any([_exceeds_double(fields[name].text) for name in numbers]), strict=True
@@ -130,6 +140,11 @@ class Dimensions:
     def _leave_out(self, name: str, reason: str) -> None:
         if len(self.left_out) < LEFT_OUT_MAX:
             self.left_out[name] = reason
+
+
+def _discovers_text_numbers(given: Specification) -> bool:
+    """CSV has only text. A format that has numbers means it when it writes a string."""
+    return given.is_short and given.format.kind == "csv"
 
 
 def _exceeds_double(number: str) -> str:

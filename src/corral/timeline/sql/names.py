@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import difflib
-from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
 from corral.timeline.columns import TIME, Merge, moment, quote
 from corral.timeline.expressions.scope import Scope, Value, ValueType, implied_count
-from corral.timeline.manifest import Manifest
+from corral.timeline.numeric_text import TextColumn, text_columns
 from corral.timeline.sql.errors import PlanError
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+
     from corral.timeline.expressions.periods import Interval
+    from corral.timeline.manifest import Manifest
 
 
 @dataclass(eq=False, slots=True)
@@ -53,6 +55,8 @@ class Relation:
     """For UNNEST: SQL for the position of the element in its array."""
     implied: dict[str, Value] = field(default_factory=dict)
     """Columns that ``*`` leaves out, and that any column or alias of their name hides."""
+    origins: Mapping[str, frozenset[TextColumn]] = field(default_factory=dict)
+    """For each column, the string columns of datasources whose values it has."""
 
 
 def data_set_relation(reading: Reading, alias: str) -> Relation:
@@ -69,6 +73,7 @@ def data_set_relation(reading: Reading, alias: str) -> Relation:
         },
         row_time=prefix + quote(TIME),
         implied=implied_count(prefix) if reading.manifest.implies_count else {},
+        origins={name: frozenset({column}) for name, column in text_columns(reading.manifest).items()},
     )
 
 
@@ -85,6 +90,8 @@ class Query(NamedTuple):
     columns: dict[str, ValueType]
     times: dict[str, Reading]
     """The columns that are the time of a datasource. A condition on them can be applied before the query, too."""
+    origins: Mapping[str, frozenset[TextColumn]] = {}
+    """As in :class:`Relation`."""
 
 
 class Found(NamedTuple):

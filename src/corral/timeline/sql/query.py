@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from sqlglot import exp
@@ -19,9 +18,13 @@ from corral.timeline.sql.functions import ordered, window_definition
 from corral.timeline.sql.intervals import narrow
 from corral.timeline.sql.names import Names, Query, Reading, Relation, data_set_relation
 from corral.timeline.sql.system_tables import SystemTables
+from corral.timeline.sql.text_order import Origins, find_ordered, find_origins, of_result
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping, Sequence
+
     from corral.timeline.catalog import Catalog
+    from corral.timeline.numeric_text import TextColumn
     from corral.timeline.sql.settings import Settings
 
 _SET_OPERATIONS: Final[dict[type[exp.Expr], str]] = {
@@ -43,6 +46,7 @@ class Queries:
         self.readings: list[Reading] = []
         """The datasources that the statement reads, once for each place."""
         self.warnings: list[str] = []
+        self.ordered_as_text: set[TextColumn] = set()
         self._catalog = catalog
         self._settings = settings
         self._evaluate = evaluate
@@ -94,7 +98,7 @@ class Queries:
 
     def _in_parentheses(self, node: exp.Subquery, outer: Names | None) -> Query:
         query = self.translate(node.this, outer)
-        ending = self._ending(node, query.columns)
+        ending = self._ending(node, query.columns, query.origins)
         return query._replace(sql=f"({query.sql}){ending}", times={}) if ending else query
 
     def _combine(self, node: exp.Expr, outer: Names | None) -> Query:
@@ -103,20 +107,28 @@ class Queries:
         if len(left.columns) != len(right.columns):
             raise PlanError(f"the two sides have {len(left.columns)} and {len(right.columns)} columns")
         word = _SET_OPERATIONS[type(node)] + ("" if node.args.get("distinct") else " ALL")
-        ending = self._ending(node, left.columns)
+        origins = {
+            name: left.origins.get(name, frozenset()) | right.origins.get(other, frozenset())
+            for name, other in zip(left.columns, right.columns, strict=True)
+        }
+        ending = self._ending(node, left.columns, origins)
         columns = {
             name: other if other is ValueType.MULTI_VALUE else kind
             for (name, kind), other in zip(left.columns.items(), right.columns.values(), strict=True)
         }
-        return Query(f"({left.sql}) {word} ({right.sql}){ending}", columns, {})
+        return Query(f"({left.sql}) {word} ({right.sql}){ending}", columns, {}, origins)
 
-    def _ending(self, node: exp.Expr, columns: dict[str, ValueType]) -> str:
+    def _ending(self, node: exp.Expr, columns: dict[str, ValueType], origins: Mapping[str, Origins]) -> str:
         """ORDER BY and LIMIT of something that has only results."""
         parts = []
         if node.args.get("order") is not None:
             names = Names([Relation(None, {name: Value(quote(name), kind) for name, kind in columns.items()})])
             expressions = self._expressions(names)
             parts.append(f" ORDER BY {self._order(expressions, node.args['order'], list(columns))}")
+            results = {name: origins.get(name, frozenset()) for name in columns}
+            self.ordered_as_text.update(
+                *(of_result(each.this, results) or () for each in node.args["order"].expressions)
+            )
         return "".join([*parts, *_limits(node)])
 
     def _values(self, node: exp.Values, outer: Names | None) -> Query:
@@ -156,7 +168,7 @@ class Queries:
         expressions.times = names.times()
         windows = node.args.get("windows") or []
         defined = [f"{quote(each.this.name)} AS {window_definition(expressions, each)}" for each in windows]
-        items, times = self._items(node, expressions)
+        items, times, origins = self._items(node, expressions)
         expressions.aliases = items
         group = node.args.get("group")
         explosion = Explosion()
@@ -197,7 +209,9 @@ class Queries:
         is_open = outer is None and not limits and node.find(exp.Window) is None
         rest = explosion.bind("".join(parts))
         self._check_sketches(names, listed + rest, groups)
-        return Query(start + rest, {name: value.type for name, value in results.items()}, times if is_open else {})
+        self.ordered_as_text.update(find_ordered(node, names, origins))
+        kinds = {name: value.type for name, value in results.items()}
+        return Query(start + rest, kinds, times if is_open else {}, origins)
 
     def _check_sketches(self, names: Names, sql: str, keys: Sequence[str]) -> None:
         """Raise UnsupportedError if the SQL uses sketches for shorter times than they cover."""
@@ -210,8 +224,11 @@ class Queries:
                         raise UnsupportedError(refusal)
                     self.warnings += filter(None, [find_partial_step(reading.manifest, interval)])
 
-    def _items(self, node: exp.Select, expressions: Expressions) -> tuple[dict[str, Value], dict[str, Reading]]:
-        """The results by name, and those that are the time of a datasource."""
+    def _items(
+        self, node: exp.Select, expressions: Expressions
+    ) -> tuple[dict[str, Value], dict[str, Reading], dict[str, Origins]]:
+        """The results by name, those that are the time of a datasource, and the origins of each."""
+        origins: dict[str, Origins] = {}
         items: dict[str, Value] = {}
         times: dict[str, Reading] = {}
         for place, each in enumerate(node.expressions):
@@ -225,17 +242,20 @@ class Queries:
                             continue
                         unique = _unique(name, items)
                         items[unique] = value
+                        origins[unique] = relation.origins.get(name, frozenset())
                         if name in relation.times:
                             times[unique] = relation.times[name]
                 continue
             given = each.alias if isinstance(each, exp.Alias) else each.name if isinstance(each, exp.Column) else ""
             unique = _unique(given or f"EXPR${place}", items)
             items[unique] = expressions.value(each)
+            is_text = items[unique].type is ValueType.STRING
+            origins[unique] = find_origins(each, expressions.names) if is_text else frozenset()
             column = each.this if isinstance(each, exp.Alias) else each
             reading = expressions.time_column(column) if isinstance(column, exp.Column) else None
             if reading is not None:
                 times[unique] = reading
-        return items, times
+        return items, times, origins
 
     def _groups(
         self, expressions: Expressions, group: exp.Expr, items: Sequence[Value], explosion: Explosion
@@ -338,7 +358,10 @@ def _as_source(query: Query, alias: str | None, columns: Sequence[str]) -> tuple
     query = _renamed(query, columns)
     table = quote(alias or "_")
     relation = Relation(
-        alias, {name: column_value(f"{table}.{quote(name)}", kind) for name, kind in query.columns.items()}, query.times
+        alias,
+        {name: column_value(f"{table}.{quote(name)}", kind) for name, kind in query.columns.items()},
+        query.times,
+        origins=query.origins,
     )
     return f"({query.sql}) AS {table}", relation
 
@@ -354,6 +377,7 @@ def _renamed(query: Query, columns: Sequence[str]) -> Query:
         f"SELECT * FROM ({query.sql}) AS _({', '.join(map(quote, columns))})",
         {names[name]: kind for name, kind in query.columns.items()},
         {names[name]: reading for name, reading in query.times.items()},
+        {names[name]: origins for name, origins in query.origins.items()},
     )
 
 

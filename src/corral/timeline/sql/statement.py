@@ -4,23 +4,25 @@ from __future__ import annotations
 
 import json
 import uuid
-from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from sqlglot import exp
 
-from corral.timeline.columns import text
+from corral.timeline import numeric_text
+from corral.timeline.columns import quote, text
 from corral.timeline.database import Rows
 from corral.timeline.expressions.scope import ValueType
 from corral.timeline.sql.dialect import fill_in, parse
 from corral.timeline.sql.differences import find_differences
 from corral.timeline.sql.errors import PlanError, SqlSyntaxError
-from corral.timeline.sql.parameters import Parameter
 from corral.timeline.sql.query import Queries
 from corral.timeline.sql.settings import Settings
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
     from corral.timeline.database import Database, Result
+    from corral.timeline.sql.parameters import Parameter
 
 
 class Statement(NamedTuple):
@@ -73,7 +75,11 @@ def prepare(
     if settings.outer_limit is not None:
         translated = f"SELECT * FROM ({translated}) LIMIT {settings.outer_limit}"
     drift = [warning for each in queries.readings for warning in each.manifest.describe_drift()]
-    warnings = list(dict.fromkeys([*find_differences(last), *queries.warnings, *drift]))
+    as_text = [
+        numeric_text.describe(column, f"write CAST({quote(column.name)} AS DOUBLE)")
+        for column in numeric_text.find_numbers(database, queries.ordered_as_text)
+    ]
+    warnings = list(dict.fromkeys([*find_differences(last), *queries.warnings, *as_text, *drift]))
     return Statement(translated, tables, list(query.columns.values()), settings, query_id, warnings)
 
 

@@ -23,7 +23,7 @@ class Cause(enum.StrEnum):
     UNKNOWN = "unknown"
     """The check has got no response."""
     UNSUPPORTED = "unsupported"
-    """A server of Apache's or of an earlier release does not report what the check needs."""
+    """A server does not report what the check needs: it is Apache's or an earlier release, or it refuses the check."""
     NO_SPARE = "no-spare"
     """There are too few voters or replicas, even while all are in sync."""
     ALONE = "alone"

@@ -210,7 +210,15 @@ async def test_a_broker_behind_nat_with_a_dedicated_controller(tmp_path: Path) -
 
 
 @pytest.mark.virtual_time
-async def test_a_topic_that_acls_hide_is_an_obstacle(tmp_path: Path) -> None:
+async def test_a_missing_right_is_named_and_not_waited_for(tmp_path: Path) -> None:
+    async def check_refusal(reason: str) -> None:
+        found = await find_obstacles(ServerArguments((str(nodes.path(1)),)))
+        (obstacle,) = [each for each in found if each.cause != "alone"]
+        # For this cause, `corral cluster restart` goes on while all members serve.
+        assert obstacle.cause == "unsupported"
+        assert reason in obstacle.text
+        assert "needs Describe on the cluster" in obstacle.text
+
     async with (
         Nodes(tmp_path, (1,)) as nodes,
         KafkaClient(ClientProperties(bootstrap_servers=nodes.brokers[1])) as client,
@@ -223,7 +231,13 @@ async def test_a_topic_that_acls_hide_is_an_obstacle(tmp_path: Path) -> None:
             await create_acls(client, [AclBinding(Pattern(ResourceType.TOPIC, "t", PatternType.LITERAL), entry)])
         ).complete()
         await asyncio.sleep(1)
-        assert "may not describe the topic t" in str(await find_obstacles(ServerArguments((str(nodes.path(1)),))))
+        await check_refusal("the topic t is hidden")
+        # ClusterAction is all that a broker needs for its work. Other users' ACLs end the default of allowing all.
+        entry = Entry("User:ANONYMOUS", "*", Operation.CLUSTER_ACTION, Permission.ALLOW)
+        cluster = Pattern(ResourceType.CLUSTER, "kafka-cluster", PatternType.LITERAL)
+        (await create_acls(client, [AclBinding(cluster, entry)])).complete()
+        await asyncio.sleep(1)
+        await check_refusal("CLUSTER_AUTHORIZATION_FAILED")
 
 
 async def test_a_registry_is_not_taken_for_a_broker(tmp_path: Path) -> None:

@@ -10,7 +10,8 @@ from corral.kafka.admin.cluster import describe_cluster, describe_log_dirs, hidd
 from corral.kafka.admin.configs import min_insync_replicas
 from corral.kafka.admin.health import PartitionHealth
 from corral.kafka.admin.replicas import list_reassignments
-from corral.kafka.client.errors import ClientError
+from corral.kafka.client.errors import BrokerError, ClientError
+from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataResponse
 from corral.system.safe_stop import Cause, Obstacle
 
@@ -94,7 +95,7 @@ async def broker_obstacles(client: KafkaClient, broker_id: int, probe_s: float) 
     disks = (await describe_log_dirs(client, [broker_id])).complete("describe the log directories of broker {}")
     state = await describe_cluster(client)
     if hidden := await hidden_topics(client, state, disks[broker_id]):
-        return [Obstacle(Cause.UNKNOWN, f"the broker may not describe the topic {hidden[0]}: add it to super.users")]
+        raise BrokerError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"the topic {hidden[0]} is hidden")
     own = [row for row in state.partitions if broker_id in row.replicas]
     minimums = (await min_insync_replicas(client, {row.topic for row in own})).complete("describe the settings of {}")
     moves = await list_reassignments(client) if state.controller in responding else {}

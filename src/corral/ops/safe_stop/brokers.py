@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from corral import client
 from corral.kafka.admin.safe_stop import broker_obstacles
 from corral.kafka.client.client import KafkaClient
-from corral.kafka.client.errors import ClientError
+from corral.kafka.client.errors import ClientError, UnavailableError
+from corral.kafka.protocol.errors import ErrorCode
 from corral.node.health import node_obstacles
 from corral.node.quorum_client import QuorumClient
 from corral.ops.cluster.broker_access import own_access
@@ -18,6 +19,8 @@ from corral.system.safe_stop import Cause, Obstacle
 
 if TYPE_CHECKING:
     from corral.kafka.server.config import BrokerConfig
+
+_DENIALS: Final = (ErrorCode.CLUSTER_AUTHORIZATION_FAILED, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
 
 
 async def obstacles_of(config: BrokerConfig, probe_s: float) -> list[Obstacle]:
@@ -33,6 +36,10 @@ async def _of_quorum(config: BrokerConfig, probe_s: float) -> list[Obstacle]:
     try:
         async with client.connect(config.zookeeper.zookeeper_connect, connect_timeout=probe_s, properties=properties):
             return []
+    except client.AuthFailedError as error:
+        return [
+            Obstacle(Cause.UNSUPPORTED, f"the coordination service refuses the login in the broker's file: {error}")
+        ]
     except client.KeeperError as error:
         return [Obstacle(Cause.UNKNOWN, f"leadership cannot move without the coordination service: {error}")]
 
@@ -47,4 +54,16 @@ async def _of_partitions(config: BrokerConfig, probe_s: float) -> list[Obstacle]
         async with KafkaClient(own_access(config), retry_s=0, fail_fast=True) as brokers:
             return await broker_obstacles(brokers, broker_id, probe_s)
     except ClientError as error:
-        return [Obstacle(Cause.UNKNOWN, f"the state of its partitions is not known: {error}")]
+        return [_obstacle_of(error)]
+
+
+def _obstacle_of(error: ClientError) -> Obstacle:
+    """Waiting does not end a refusal, so a restart must not wait for that."""
+    text = f"the state of its partitions is not known: {error}"
+    if error.code in _DENIALS:
+        rights = "Describe on the cluster, and Describe and DescribeConfigs on all topics"
+        return Obstacle(Cause.UNSUPPORTED, f"{text}; for this check, the broker's user needs {rights}")
+    if isinstance(error, UnavailableError) and not error.is_retriable:
+        # The file may have a new password or certificate, which takes effect with the restart.
+        return Obstacle(Cause.UNSUPPORTED, f"{text}; the check logs in with the settings in the broker's file")
+    return Obstacle(Cause.UNKNOWN, text)

@@ -133,7 +133,7 @@ static int note_change(PyObject *tree, int event, PyObject *path, PyObject *node
 
 int put_node(PyObject *tree, PyObject *path, PyObject *node, PyObject *body) {
     Py_ssize_t difference = PyBytes_GET_SIZE(body) - PyBytes_GET_SIZE(SLOT(node, in_node.body));
-    if (add_to_size(tree, difference) < 0) return -1;
+    if (keep_old_znode(tree, path) < 0 || add_to_size(tree, difference) < 0) return -1;
     set_slot(node, in_node.body, Py_NewRef(body));
     set_slot(node, in_node.crc, Py_NewRef(Py_None));
     set_slot(node, in_node.digest, Py_NewRef(Py_None));
@@ -151,6 +151,7 @@ static PyObject *changing_children(PyObject *tree, PyObject *path) {
         if (!PyErr_Occurred()) PyErr_SetObject(PyExc_KeyError, path);
         return NULL;
     }
+    if (keep_old_znode(tree, path) < 0) return NULL;
     if (SLOT(parent, in_node.children) == Py_None) {
         long long pzxid = (long long)get64(stat_of(SLOT(parent, in_node.body)) + PZXID);
         if (set_slot(parent, in_node.children, PyObject_CallFunction((PyObject *)in_children.type, "iL", 0, pzxid)) < 0)
@@ -231,7 +232,7 @@ int remove_node(PyObject *tree, PyObject *effect) {
     }
     PyObject *body = SLOT(node, in_node.body);
     Py_ssize_t size = data_bytes(body);
-    if (add_to_size(tree, -PyBytes_GET_SIZE(path) - size) < 0) return -1;
+    if (keep_old_znode(tree, path) < 0 || add_to_size(tree, -PyBytes_GET_SIZE(path) - size) < 0) return -1;
     int64_t owner = (int64_t)get64(stat_of(body) + OWNER);
     if (owner) {
         PyObject *session_id = PyLong_FromLongLong(owner);

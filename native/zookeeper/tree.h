@@ -95,6 +95,9 @@ void update_stat(PyObject *body, PyObject *old, int64_t zxid, int64_t time_ms, u
 /* The stored owner of a znode, which also marks containers; see `DataTree.raw_owner`. */
 int64_t owner_of(PyObject *tree, PyObject *path, PyObject *body);
 
+/* Does what `DataTree._keep_old` does; call it before a znode changes. Returns -1 with an exception. */
+int keep_old_znode(PyObject *tree, PyObject *path);
+
 bool is_tree(PyObject *object);
 
 extern PyObject *empty_bytes, *root_bytes;

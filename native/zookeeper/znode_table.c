@@ -36,7 +36,13 @@ struct Cursor {
     PyObject_HEAD Table *table;
     Cursor *other;    /* of the same table */
     Index next, last; /* `next` is 0 at the end */
+    Index size;       /* of `passed`, in bits */
+    uint8_t *passed;  /* a bit for each entry that was returned already, or was added after the start */
 };
+
+static void mark_passed(Cursor *c, Index index) {
+    if (index < c->size) c->passed[index / 8] |= (uint8_t)(1 << index % 8);
+}
 
 static Packed *packed_in(const Entry *e) { return e->value & IS_PACKED ? (Packed *)(e->value - IS_PACKED) : NULL; }
 
@@ -165,6 +171,7 @@ int store_znode(PyObject *table, PyObject *path, PyObject *node) {
         t->entries[last].next = t->entries[0].previous = index;
         add_to_bucket(t, index);
         t->count++;
+        for (Cursor *c = t->cursors; c; c = c->other) mark_passed(c, index);
     }
     set_node(t, index, Py_NewRef(node));
     return 0;
@@ -199,15 +206,27 @@ int discard_znode(PyObject *table, PyObject *path) {
 
 static PyObject *next_path(Cursor *c) {
     PyObject *path = c->table->entries[c->next].path;
-    if (path) advance(c);
-    return Py_XNewRef(path);
+    if (!path) return NULL;
+    mark_passed(c, c->next);
+    advance(c);
+    return Py_NewRef(path);
 }
+
+static Index index_of(Table *t, PyObject *key) { return PyBytes_Check(key) ? *link_to(t, key) : 0; }
+
+static int is_ahead(Cursor *c, PyObject *key) {
+    Index index = index_of(c->table, key);
+    return index && index < c->size && !(c->passed[index / 8] >> index % 8 & 1);
+}
+
+static PySequenceMethods cursor_as_sequence = {.sq_contains = (objobjproc)is_ahead};
 
 static void destroy_cursor(Cursor *c) {
     Cursor **link = &c->table->cursors;
     while (*link != c) link = &(*link)->other;
     *link = c->other;
     Py_DECREF(c->table);
+    PyMem_Free(c->passed);
     PyObject_Free(c);
 }
 
@@ -216,13 +235,21 @@ static PyTypeObject cursor_type = {
     .tp_basicsize = sizeof(Cursor),
     .tp_flags = Py_TPFLAGS_DEFAULT,
     .tp_dealloc = (destructor)destroy_cursor,
+    .tp_as_sequence = &cursor_as_sequence,
     .tp_iter = PyObject_SelfIter,
     .tp_iternext = (iternextfunc)next_path,
 };
 
 static PyObject *iterate(Table *t) {
+    uint8_t *passed = PyMem_Calloc(t->used / 8 + 1, 1);
+    if (!passed) return PyErr_NoMemory();
     Cursor *c = PyObject_New(Cursor, &cursor_type);
-    if (!c) return NULL;
+    if (!c) {
+        PyMem_Free(passed);
+        return NULL;
+    }
+    c->passed = passed;
+    c->size = t->used;
     c->table = (Table *)Py_NewRef(t);
     c->next = t->entries[0].next;
     c->last = t->entries[0].previous;
@@ -230,8 +257,6 @@ static PyObject *iterate(Table *t) {
     t->cursors = c;
     return (PyObject *)c;
 }
-
-static Index index_of(Table *t, PyObject *key) { return PyBytes_Check(key) ? *link_to(t, key) : 0; }
 
 static int contains(Table *t, PyObject *key) { return index_of(t, key) != 0; }
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from typing import TYPE_CHECKING
 from zlib import adler32
 
@@ -121,3 +122,20 @@ def log_entry(zxid: int, txn_type: int, session: int, record: bytes, digest: int
     """A log's entry as :meth:`Grower.apply` would have it."""
     header = TxnHeader(session, 1, zxid, NOW_MS + zxid, txn_type).to_bytes()
     return header + record + (b"" if digest is None else TxnDigest(2, digest - (digest >> 63 << 64)).to_bytes())
+
+
+class FuzzyEncoder(SnapshotEncoder):
+    """Writes each znode as it is at that moment, and the zxid and digest of the end, as earlier releases did."""
+
+    def __init__(self, tree: DataTree, *, digests: bool = True, last_zxid_section: bool = True) -> None:
+        super().__init__(tree, digests=digests, last_zxid_section=last_zxid_section)
+        self.close()
+        self._end = super().sections()
+
+    def nodes(self, count: int) -> bytes | None:
+        with closing(SnapshotEncoder(self.tree, digests=self.digests, last_zxid_section=self.last_zxid_section)) as now:
+            self._end = now.sections()
+        return super().nodes(count)
+
+    def sections(self) -> list[bytes]:
+        return self._end

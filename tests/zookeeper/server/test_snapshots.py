@@ -21,14 +21,14 @@ from corral.zookeeper.server.config import StorageConfig
 from corral.zookeeper.server.snapshots import SnapshotSchedule
 from corral.zookeeper.storage.files import list_logs, list_snapshots
 from corral.zookeeper.storage.recovery import recover
-from corral.zookeeper.storage.snapshot import SnapshotEncoder, SnapshotReader
+from corral.zookeeper.storage.snapshot import SnapshotReader
 from corral.zookeeper.storage.snapshot_file import read_snapshot_bytes
 from corral.zookeeper.storage.txnlog import LogReader
 from corral.zookeeper.storage.txnlog.entry import decode_entry
 from corral.zookeeper.tree.datatree import DataTree
 from corral.zookeeper.tree.digest import DIGEST_MASK
 from tests.support.zookeeper.in_process import Client, ManualClock, WatchedServer, create, serving
-from tests.support.zookeeper.trees import facts, sealed
+from tests.support.zookeeper.trees import FuzzyEncoder, facts, sealed
 
 CREATIONS = [(number + 1, OpCode.CREATE, create(b"/n%d" % number, b"x" * 50)) for number in range(1200)]
 MINE = [Acl(31, Id("auth", ""))]
@@ -241,7 +241,7 @@ def test_zookeeper_3145_the_end_of_a_session_is_replayed_though_its_ephemerals_a
         for path in (b"/p/deleted", b"/p/left"):
             await client.ask(OpCode.CREATE, create(path, flags=1))
         tree = server.tree
-        encoder = SnapshotEncoder(tree, digests=True, last_zxid_section=True)
+        encoder = FuzzyEncoder(tree)
         content = bytearray(encoder.head())
         until_between = [path for path, _ in tree.walk()].index(b"/between") + 1
         content += encoder.nodes(until_between + 1) or b""

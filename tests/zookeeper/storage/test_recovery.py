@@ -23,6 +23,7 @@ from tests.support.zookeeper.trees import (
     EXTENDED,
     NOW_MS,
     SESSION,
+    FuzzyEncoder,
     Grower,
     facts,
     log_entry,
@@ -212,7 +213,7 @@ def test_what_the_snapshot_shows_already_may_come_again(disk: Disk) -> None:
     grower = disk.grower
     grower.open_session()
     grower.create(b"/a", b"1")
-    encoder = SnapshotEncoder(grower.tree, digests=True, last_zxid_section=True)
+    encoder = FuzzyEncoder(grower.tree, digests=True, last_zxid_section=True)
     grower.set_data(b"/a", b"2")
     grower.create(b"/a/b")
     grower.create(b"/a/gone")

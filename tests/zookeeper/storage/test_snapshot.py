@@ -19,6 +19,7 @@ from tests.support.zookeeper.trees import (
     ANYONE,
     EXTENDED,
     SESSION,
+    FuzzyEncoder,
     Grower,
     facts,
     sealed,
@@ -105,18 +106,32 @@ def test_a_digest_of_an_older_version_is_skipped() -> None:
     assert (reader.trailer.digest_version, reader.trailer.digest, reader.trailer.seals) == (1, None, 2)
 
 
-def test_a_snapshot_is_as_of_its_beginning() -> None:
-    grower = Grower()
-    grower.create(b"/old")
-    encoder = SnapshotEncoder(grower.tree, digests=True, last_zxid_section=True)
+@pytest.mark.without_c
+@pytest.mark.parametrize("written", range(12))
+def test_a_snapshot_is_the_tree_of_its_beginning(written: int) -> None:
+    grower = Grower(varied_tree())
+    tree = grower.tree
+    before, digest = facts(tree), tree.digest
+    encoder = SnapshotEncoder(tree, digests=True, last_zxid_section=True)
     content = bytearray(encoder.head())
-    grower.create(b"/new")
+    for _ in range(written):
+        content += encoder.nodes(1) or b""
+    grower.set_data(b"/", b"root")
+    grower.set_data(b"/t", b"later")
+    grower.set_acl(b"/c", ANN)
+    grower.create(b"/c/new")
+    for path in (b"/a/null", b"/a/empty", b"/a", b"/t"):
+        grower.apply(OpCode.DELETE, DeleteTxn(path))
+    grower.create(b"/a", b"again")
+    grower.set_data(b"/a", b"changed again")
+    grower.apply(OpCode.CLOSE_SESSION, b"")
     while (piece := encoder.nodes(2)) is not None:
         content += piece
-    loaded = load(sealed(content, encoder), encoder.zxid)
-    assert b"/old" in loaded.nodes
-    assert b"/new" not in loaded.nodes
-    assert loaded.last_zxid == 1
+    reader = SnapshotReader(sealed(content, encoder), NAME)
+    loaded = load_tree(reader, encoder.zxid, EXTENDED, digests=True)
+    assert facts(loaded) == before
+    assert (reader.trailer.end_zxid, reader.trailer.digest, loaded.digest) == (encoder.zxid, digest, digest)
+    assert tree.views == []
 
 
 def replay(tree: DataTree, grower: Grower, until: int | None = None) -> None:
@@ -128,29 +143,6 @@ def replay(tree: DataTree, grower: Grower, until: int | None = None) -> None:
                 continue
 
 
-def test_the_digest_is_that_of_the_tree_when_the_last_znode_is_written() -> None:
-    """Before that no state of the tree is what the file shows: Apache's server would report a mismatch there."""
-    grower = Grower()
-    for path in (b"/a", b"/b", b"/c"):
-        grower.create(path)
-    encoder = SnapshotEncoder(grower.tree, digests=True, last_zxid_section=True)
-    content = bytearray(encoder.head())
-    content += encoder.nodes(2) or b""
-    grower.set_data(b"/c", b"seen")
-    grower.create(b"/d")
-    while (piece := encoder.nodes(2)) is not None:
-        content += piece
-    end, digest = grower.tree.last_zxid, grower.tree.digest
-    grower.set_data(b"/c", b"too late to be seen")
-    reader = SnapshotReader(sealed(content, encoder), NAME)
-    loaded = load_tree(reader, encoder.zxid, EXTENDED, digests=True)
-    trailer = reader.trailer
-    assert encoder.zxid < end
-    assert (trailer.digest_zxid, trailer.digest, trailer.last_zxid) == (end, digest, end)
-    replay(loaded, grower, until=end)
-    assert loaded.digest == digest
-
-
 @pytest.mark.parametrize("between", [0, 1, 2])
 def test_acls_set_while_a_snapshot_is_written_survive(between: int) -> None:
     """A znode may show an ACL that the table at the head has not; replay must not take its number for another's."""
@@ -159,7 +151,7 @@ def test_acls_set_while_a_snapshot_is_written_survive(between: int) -> None:
     grower.create(b"/a", b"", ANN)
     grower.create(b"/b")
     grower.create(b"/c")
-    encoder = SnapshotEncoder(grower.tree, digests=False, last_zxid_section=True)
+    encoder = FuzzyEncoder(grower.tree, digests=False, last_zxid_section=True)
     content = bytearray(encoder.head())
     if between == 1:
         grower.apply(OpCode.DELETE, DeleteTxn(b"/a"))
@@ -307,7 +299,7 @@ def test_zookeeper_4846_an_acl_that_is_not_in_the_table_grants_nothing_and_stops
 def test_unused_acls_are_dropped_and_their_numbers_not_given_again() -> None:
     grower = Grower()
     grower.create(b"/a", b"", ANN)
-    encoder = SnapshotEncoder(grower.tree, digests=False, last_zxid_section=False)
+    encoder = FuzzyEncoder(grower.tree, digests=False, last_zxid_section=False)
     content = bytearray(encoder.head())
     grower.apply(OpCode.DELETE, DeleteTxn(b"/a"))
     content += encoder.nodes(100) or b""

@@ -20,9 +20,17 @@ from corral.ops.processes.server_arguments import ServerArguments, data_director
     type=existing_file,
     help="Begin with the data of this snapshot. All servers of an ensemble need the same file.",
 )
+@click.option(
+    "--accept-fuzzy",
+    "accepts_fuzzy",
+    is_flag=True,
+    help="Take a snapshot that was written while the tree changed, without its logs. Znodes may be missing.",
+)
 @click.option("--force", is_flag=True, help="Delete existing data. It is lost for good.")
 @yes_option
-def initialize(configuration: str | None, myid: int | None, snapshot: Path | None, force: bool, yes: bool) -> None:
+def initialize(
+    configuration: str | None, myid: int | None, snapshot: Path | None, accepts_fuzzy: bool, force: bool, yes: bool
+) -> None:
     """Create the data directories that ZOO_CFG names, and write the number of the server to `myid`.
 
     The server then creates its database, even with db.autocreate=false.
@@ -33,4 +41,4 @@ def initialize(configuration: str | None, myid: int | None, snapshot: Path | Non
         raise click.UsageError("the name of a configuration file is missing")
     if force:
         confirm("Delete the data in these directories?", lambda: sorted(set(map(str, data_directories(path)))), yes=yes)
-    initialize_directories(TERMINAL, path, myid, snapshot, force=force)
+    initialize_directories(TERMINAL, path, myid, snapshot, force=force, accepts_fuzzy=accepts_fuzzy)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from corral.jute.ops import OpCode
 from corral.jute.owner import OwnerRules
@@ -11,12 +11,16 @@ from corral.jute.paths import CONFIG
 from corral.jute.records import SetDataTxn
 from corral.ops.errors import OpsError
 from corral.ops.processes.server_arguments import data_directories
+from corral.system.disk.filesystem import REAL, FileSystem
 from corral.system.disk.lock import DirectoryLock
 from corral.system.errors import StorageError
 from corral.system.settings.sources import entries_of_file
-from corral.zookeeper.storage.files import INITIALIZE, VERSION_DIRECTORY, SnapshotFile, parse_snapshot
-from corral.zookeeper.storage.snapshot import SnapshotEncoder, SnapshotReader, load_tree
-from corral.zookeeper.storage.snapshot_file import read_snapshot_bytes, write_snapshot
+from corral.zookeeper.storage.backup import read_backup
+from corral.zookeeper.storage.epochs import far_ahead, write_lineage
+from corral.zookeeper.storage.files import INITIALIZE, VERSION_DIRECTORY
+from corral.zookeeper.storage.lineage import EpochStart, Lineage
+from corral.zookeeper.storage.snapshot import SnapshotEncoder
+from corral.zookeeper.storage.snapshot_file import write_snapshot
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -24,17 +28,20 @@ if TYPE_CHECKING:
     from corral.ops.reporter import Reporter
     from corral.zookeeper.tree.datatree import DataTree
 
-_COMPRESSIONS: Final = {b"\x1f\x8b": "gz", b"\x82S": "snappy"}
-"""By the first bytes, because a snapshot that came over HTTP can have any name."""
-
 
 def initialize_directories(
-    reporter: Reporter, configuration: Path, myid: int | None, snapshot: Path | None, *, force: bool
+    reporter: Reporter,
+    configuration: Path,
+    myid: int | None,
+    snapshot: Path | None,
+    *,
+    force: bool,
+    accepts_fuzzy: bool = False,
 ) -> None:
     """Create the directories that a zoo.cfg names. ``force`` deletes existing data. Raises OpsError."""
     data_directory, log_directory = data_directories(configuration)
     # The file may be in a directory that is deleted below.
-    tree = None if snapshot is None else _read_seed(snapshot, configuration)
+    tree = None if snapshot is None else _read_seed(reporter, snapshot, configuration, accepts_fuzzy=accepts_fuzzy)
     databases = {data_directory / VERSION_DIRECTORY, log_directory / VERSION_DIRECTORY}
     for database in sorted(databases):
         if database.exists() and not force:
@@ -55,9 +62,9 @@ def initialize_directories(
         if tree is None:
             (log_directory / INITIALIZE).touch()
         else:
-            encoder = SnapshotEncoder(tree, digests=True, last_zxid_section=False)
-            write_snapshot(data_directory / VERSION_DIRECTORY, encoder)
-            reporter.info(f"The data are those of zxid {tree.last_zxid:#x}: {len(tree.nodes)} znodes.")
+            zxid = tree.last_zxid
+            write_seed(data_directory / VERSION_DIRECTORY, tree)
+            reporter.info(f"The data are those of zxid {zxid:#x}: {len(tree.nodes)} znodes.")
     except (OSError, StorageError) as error:
         raise OpsError(str(error)) from error
     if myid is None:
@@ -66,27 +73,35 @@ def initialize_directories(
         reporter.info(f"This is server {myid}.")
 
 
-def _read_seed(snapshot: Path, configuration: Path) -> DataTree:
+def _read_seed(reporter: Reporter, snapshot: Path, configuration: Path, *, accepts_fuzzy: bool) -> DataTree:
     settings = {entry.key: entry.text.lower() for entry in entries_of_file(configuration)}
+    rules = OwnerRules(settings.get("extendedTypesEnabled") == "true")
     try:
-        return _read_tree(snapshot, extended_types=settings.get("extendedTypesEnabled") == "true")
+        backup = read_backup(snapshot, rules, [data_directories(configuration)[1] / VERSION_DIRECTORY])
     except StorageError as error:
         raise OpsError(str(error)) from error
+    if backup.is_consistent is False and not accepts_fuzzy:
+        raise OpsError(
+            f"{snapshot}: {backup.warning}. Keep its name snapshot.ZXID, and put the files log.ZXID of its server"
+            " beside it. If they are lost and this is the last copy, add --accept-fuzzy"
+        )
+    if backup.warning:
+        reporter.error(f"Warning: {backup.warning}.")
+    return backup.tree
 
 
-def _read_tree(path: Path, *, extended_types: bool) -> DataTree:
-    """The tree in a snapshot, without the members of its ensemble. Raises StorageError."""
-    named = parse_snapshot(path)
-    try:
-        with path.open("rb") as file:
-            compression = _COMPRESSIONS.get(file.read(2), "")
-    except OSError as error:
-        raise StorageError(error.strerror or str(error), path) from None
-    reader = SnapshotReader(read_snapshot_bytes(SnapshotFile(0, path, compression)), path)
-    tree = load_tree(reader, named.zxid if named is not None else 0, OwnerRules(extended_types), digests=True)
-    reached = max(tree.last_zxid, reader.trailer.last_zxid or 0, reader.trailer.digest_zxid or 0)
+def write_seed(database: Path, tree: DataTree, filesystem: FileSystem = REAL) -> None:
+    """Write a restored tree into an empty ``version-2`` directory, in an epoch far ahead. Raises StorageError.
+
+    Otherwise clients that have seen later zxids would be refused, and a member with the old data would undo the
+    restore. The files depend only on the tree, so all members get the same ones.
+    """
+    zxid = tree.last_zxid
     if CONFIG in tree.nodes:
         # The new ensemble has other members, or other addresses.
         tree.apply(OpCode.SET_DATA, 0, 0, 0, SetDataTxn(CONFIG, b"", -1).to_bytes())
-    tree.last_zxid = reached
-    return tree
+    epoch = far_ahead(zxid >> 32)
+    write_lineage(database, Lineage((EpochStart(epoch, tree.digest, 0, zxid),)), filesystem)
+    # The counter stays, so that the newer of two snapshots wins an election.
+    tree.last_zxid = epoch << 32 | zxid & 0xFFFFFFFF
+    write_snapshot(database, SnapshotEncoder(tree, digests=True, last_zxid_section=False), "", filesystem)

@@ -16,7 +16,7 @@ from corral.zookeeper.storage.txnlog.format import HEADER, TXN_HEADER, entry_zxi
 
 if TYPE_CHECKING:
     from corral.zookeeper.quorum.history import History
-    from corral.zookeeper.quorum.lineage import Lineage
+    from corral.zookeeper.storage.lineage import Lineage
 
 _TAIL_MAX_BYTES: Final = 16 << 20
 """Instead of a longer tail, the whole tree is set aside."""
@@ -79,7 +79,9 @@ class Divergence:
     def _set_tree_aside(self) -> None:
         history = self._history
         place = make_room(history.database.snapshot_directory, Kind.HISTORY, history.filesystem)
-        encoder = SnapshotEncoder(history.tree, digests=False, last_zxid_section=False)
+        encoder = SnapshotEncoder(
+            history.tree, digests=history.database.config.storage.digest_enabled, last_zxid_section=False
+        )
         write_snapshot(place, encoder, "", history.filesystem)
         log.error(
             "the leader has another history, so acknowledged writes may be lost. This server's data, up to zxid %#x, is"

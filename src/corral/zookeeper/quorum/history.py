@@ -21,21 +21,21 @@ from corral.jute.ops import SET_DATA
 from corral.jute.owner import OwnerRules
 from corral.jute.paths import CONFIG
 from corral.jute.records import SetDataTxn
-from corral.system.disk.filesystem import REAL, FileSystem, remove_if_present, replace_file
-from corral.system.errors import DiskError, StorageError
+from corral.system.disk.filesystem import REAL, FileSystem, remove_if_present
+from corral.system.errors import StorageError
 from corral.zookeeper.quorum.election.vote import Standing
 from corral.zookeeper.quorum.ensemble import Ensemble, parse_ensemble
-from corral.zookeeper.quorum.integrity import Integrity, read_epoch
-from corral.zookeeper.quorum.lineage import EpochStart, Lineage
+from corral.zookeeper.quorum.integrity import Integrity
+from corral.zookeeper.storage.epochs import read_epoch, read_lineage, write_lineage
 from corral.zookeeper.storage.errors import LogGapError
 from corral.zookeeper.storage.files import (
     ACCEPTED_EPOCH,
     CURRENT_EPOCH,
-    LINEAGE,
     list_logs,
     list_snapshots,
     write_number,
 )
+from corral.zookeeper.storage.lineage import EpochStart, Lineage
 from corral.zookeeper.storage.recovery import recover
 from corral.zookeeper.storage.replay import apply_entry
 from corral.zookeeper.storage.snapshot import SnapshotEncoder
@@ -97,13 +97,7 @@ class History:
 
     def open(self, loop: asyncio.AbstractEventLoop, is_only_voter: Callable[[], bool]) -> None:
         """Open the database, and find out whether it is complete. Raises StorageError."""
-        path = self.database.snapshot_directory / LINEAGE
-        try:
-            self.lineage = Lineage.decode(path.read_bytes()) if path.exists() else Lineage()
-        except OSError as error:
-            raise DiskError("read the file", error, path) from error
-        except ValueError as error:
-            log.warning("%s: %s; the next leader replaces it", path, error)
+        self.lineage = read_lineage(self.database.snapshot_directory)
         self.database.open(loop, lambda read: self.integrity.recover(read, self.lineage, is_only_voter))
         self.database.txn_log.grown = self.integrity.record.note_log
 
@@ -154,7 +148,7 @@ class History:
     def adopt(self, lineage: Lineage) -> None:
         """Write a leader's lineage. This member must have nothing that the leader lacks."""
         if lineage != self.lineage:
-            replace_file(self.database.snapshot_directory / LINEAGE, lineage.encode(), self.filesystem)
+            write_lineage(self.database.snapshot_directory, lineage, self.filesystem)
             self.lineage = lineage
 
     def promise(self, epoch: int) -> PromiseOnDisk:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import logging
 import shlex
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from corral.jute.owner import OwnerRules
 from corral.system.disk.filesystem import remove_if_present, replace_file
 from corral.system.errors import DiskError, StorageError
 from corral.zookeeper.quorum.election.vote import Standing
+from corral.zookeeper.storage.epochs import read_epoch
 from corral.zookeeper.storage.errors import LogGapError
 from corral.zookeeper.storage.extent import ExtentRecord
 from corral.zookeeper.storage.files import (
@@ -19,7 +20,6 @@ from corral.zookeeper.storage.files import (
     INCOMPLETE,
     list_logs,
     list_snapshots,
-    read_number,
     write_number,
 )
 from corral.zookeeper.storage.recovery import salvage
@@ -32,22 +32,11 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from corral.system.disk.filesystem import FileSystem
-    from corral.zookeeper.quorum.lineage import Lineage
     from corral.zookeeper.server.database import Database
+    from corral.zookeeper.storage.lineage import Lineage
     from corral.zookeeper.storage.recovery import Recovered
 
-EPOCH_MAX: Final = 0x7FFFFFFF
-"""The largest number that fits into the file and the zxid."""
-
 log = logging.getLogger(__name__)
-
-
-def read_epoch(path: Path) -> int | None:
-    """The epoch in a file; None if there is no such file. Raises StorageError."""
-    epoch = read_number(path)
-    if epoch is not None and not 0 <= epoch <= EPOCH_MAX:
-        raise StorageError(f"{epoch} is not a valid epoch", path)
-    return epoch
 
 
 class Integrity:

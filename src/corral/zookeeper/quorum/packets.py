@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
 from corral.jute.primitives import JuteError, encode_text
 from corral.system.native import NATIVE
 from corral.zookeeper.quorum.capabilities import Capability
-from corral.zookeeper.quorum.lineage import Lineage
+from corral.zookeeper.storage.lineage import Lineage
 from corral.zookeeper.tree.acl import IDENTITIES_MAX, IDENTITIES_MAX_BYTES
 
 if TYPE_CHECKING:

@@ -7,6 +7,7 @@ length in front.
 from __future__ import annotations
 
 import struct
+from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -15,7 +16,7 @@ from corral.jute.primitives import JuteError
 from corral.zookeeper.storage.snapshot import DBID, HEADER, MAGIC, ROOT_MARK, VERSION, SnapshotReader, load_tree, seal
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Generator
 
     from corral.jute.owner import OwnerRules
     from corral.zookeeper.storage.snapshot import SnapshotEncoder
@@ -28,11 +29,12 @@ _PERSISTED_BYTES: Final = 60
 _ZNODES_PER_PIECE: Final = 500
 
 
-def encode_stream(encoder: SnapshotEncoder) -> Iterator[bytes]:
+def encode_stream(encoder: SnapshotEncoder) -> Generator[bytes, None, None]:
     """The stream in pieces. The tree may change between them, but not before the first one is taken."""
-    yield encoder.head()[HEADER.size :]
-    while (piece := encoder.nodes(_ZNODES_PER_PIECE)) is not None:
-        yield piece
+    with closing(encoder):
+        yield encoder.head()[HEADER.size :]
+        while (piece := encoder.nodes(_ZNODES_PER_PIECE)) is not None:
+            yield piece
     yield ROOT_MARK + _SIGNATURE
 
 

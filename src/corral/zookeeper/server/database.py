@@ -17,7 +17,9 @@ from corral.system.disk.lock import DirectoryLock
 from corral.system.errors import DiskError, StorageError
 from corral.zookeeper.server.log_flusher import LogFlusher
 from corral.zookeeper.server.snapshots import SnapshotSchedule, Snapshotter
+from corral.zookeeper.storage.backup import FUZZY
 from corral.zookeeper.storage.files import (
+    ACCEPTED_EPOCH,
     INITIALIZE,
     VERSION_DIRECTORY,
     check_layout,
@@ -107,7 +109,7 @@ class Database:
             recovered.snapshot.path.name if recovered.snapshot else "no snapshot",
             recovered.transactions,
         )
-        if recovered.snapshot is None or recovered.snapshot.zxid != tree.last_zxid:
+        if recovered.snapshot is None or (recovered.snapshot.zxid != tree.last_zxid and not recovered.is_fuzzy):
             self._write_first_snapshot(is_needed=recovered.snapshot is None)
         storage = self.config.storage
         self.txn_log = TxnLogWriter(
@@ -169,6 +171,15 @@ class Database:
             filesystem=self._filesystem,
         )
         recovered = guard(read)
+        if recovered.is_fuzzy and recovered.snapshot is not None:
+            # A member's log can end before its snapshot after a power failure. Then a leader has the rest.
+            if not (self.snapshot_directory / ACCEPTED_EPOCH).exists():
+                raise StorageError(
+                    f"{FUZZY}. Put the logs of its server into {self.log_directory}. If they are lost, run"
+                    " `corral initialize --force --accept-fuzzy --snapshot FILE CONFIG`",
+                    recovered.snapshot.path,
+                )
+            log.warning("%s: %s", recovered.snapshot.path, FUZZY)
         marker = config.data_log_dir / INITIALIZE
         if recovered.is_new and not config.storage.db_autocreate and not marker.exists():
             raise StorageError(

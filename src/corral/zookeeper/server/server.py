@@ -36,7 +36,7 @@ from corral.zookeeper.server.sasl import SaslLogins
 from corral.zookeeper.server.sessions import SessionTracker, first_session_id, first_wide_session_id
 from corral.zookeeper.server.stats import ServerStats
 from corral.zookeeper.server.words import FourLetterWords, data_and_log_sizes
-from corral.zookeeper.storage.files import ACCEPTED_EPOCH, CURRENT_EPOCH, read_number, write_number
+from corral.zookeeper.storage.epochs import StandaloneEpoch
 from corral.zookeeper.tree.acl import AccessControl
 from corral.zookeeper.tree.prepare import Preparer
 from corral.zookeeper.tree.watches import WatchTables
@@ -108,7 +108,6 @@ class Server:
         else:
             machine = database.machine
         self.clock = machine.clock
-        self._filesystem = machine.filesystem
         self.chance = machine.chance
         self.stats = ServerStats(self.clock.monotonic_ms())
         self._owns_database = database is None
@@ -143,6 +142,7 @@ class Server:
         self.tracker: SessionTracker
         self.clients: ConnectionContext
         self._expiry_due_ms = 0
+        self._standalone_epoch: StandaloneEpoch | None = None
         self._client_port = client_port
         self._listeners: list[Listener] = []
         """The client port, and the one with TLS if there are two."""
@@ -228,7 +228,8 @@ class Server:
         if admin.is_enabled or admin.exports_metrics or self.stats.details.are_counted:
             self.count_details()
         if self._owns_database:
-            self._keep_epochs()
+            database = self.database
+            self._standalone_epoch = StandaloneEpoch(database.snapshot_directory, self.tree.last_zxid, database.machine)
         self.pipeline = self._make_writes()
         if self.config.auth.audit_enabled:
             from corral.zookeeper.server.audit import note_ephemerals
@@ -318,11 +319,13 @@ class Server:
             clock=self.clock,
             stats=self.stats,
             soon=self._loop.call_soon,
-            before_commit=self.database.about_to_log,
+            before_commit=self._before_commit,
             after_batch=self._after_batch,
             session_opened=self.session_opened,
             session_ended=self.session_ended,
         )
+        if self._standalone_epoch is not None:
+            pipeline.zxid = self._standalone_epoch.first_zxid
         if config.auth.audit_enabled:
             pipeline.apply_plain = None
         return pipeline
@@ -346,17 +349,13 @@ class Server:
             tracker.add(session_id, timeout_ms, now_ms)
         return tracker
 
-    def _keep_epochs(self) -> None:
-        """Correct the epoch files if this directory was once a member's; a standalone server does not need them."""
-        directory = self.database.snapshot_directory
-        current = read_number(directory / CURRENT_EPOCH)
-        accepted = read_number(directory / ACCEPTED_EPOCH)
-        epoch = self.tree.last_zxid >> 32
-        if current is not None and epoch > current:
-            write_number(directory / CURRENT_EPOCH, epoch, self._filesystem)
-            current = epoch
-        if current is not None and accepted is not None and accepted < current:
-            write_number(directory / ACCEPTED_EPOCH, current, self._filesystem)
+    def _before_commit(self, count: int) -> None:
+        if self._standalone_epoch is not None:
+            try:
+                self._standalone_epoch.begin()
+            except StorageError as error:
+                self.fail(error)
+        self.database.about_to_log(count)
 
     async def stop(self) -> None:
         """Commit and answer all requests received so far, then close everything.
@@ -415,8 +414,10 @@ class Server:
             self.pipeline.stop()
             self.clients.close()
             # One more transaction: the log goes on after it, and clients that have seen the last one are accepted.
-            tree.last_zxid = self.tree.last_zxid + 1
+            assert self._standalone_epoch is not None
+            tree.last_zxid = max(tree.last_zxid, self.tree.last_zxid, self._standalone_epoch.first_zxid) + 1
             try:
+                self._standalone_epoch.begin()
                 await self.database.replace(tree)
             finally:
                 self._take_over()

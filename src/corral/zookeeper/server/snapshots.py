@@ -185,6 +185,7 @@ class Snapshotter:
         running, self._running = self._running, None
         if running is None:
             return
+        running.encoder.close()
         if running.error is None:
             running.error = InterruptedError("the snapshot was dropped")
         if self._worker is not None:

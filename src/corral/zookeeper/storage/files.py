@@ -6,6 +6,7 @@
     dataDir/version-2/currentEpoch, acceptedEpoch
     dataDir/version-2/members                    the latest members of the ensemble (Corral's own)
     dataDir/version-2/lineage                    the ids of the epochs (Corral's own, as are the next four)
+    dataDir/version-2/alone                      the last epoch that a standalone server has begun on a member's data
     dataDir/version-2/extent.<zxid>.<zxid>.<n>   empty: the snapshot and the log of n bytes that must exist
     dataDir/version-2/incomplete                 empty marker: the member may lack what it has acknowledged
     dataDir/version-2/accept-loss                empty marker: it may vote all the same
@@ -36,6 +37,7 @@ ACCEPTED_EPOCH: Final = "acceptedEpoch"
 MEMBERS: Final = "members"
 LINEAGE: Final = "lineage"
 EXTENT: Final = "extent"
+ALONE: Final = "alone"
 INCOMPLETE: Final = "incomplete"
 ACCEPT_LOSS: Final = "accept-loss"
 SET_ASIDE: Final = "set-aside"

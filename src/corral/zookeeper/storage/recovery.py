@@ -21,8 +21,8 @@ from corral.system.errors import StorageError
 from corral.zookeeper.storage.errors import CorruptLogError, LogGapError
 from corral.zookeeper.storage.files import SnapshotFile, list_logs, list_snapshots
 from corral.zookeeper.storage.replay import apply_entry, digest_of
-from corral.zookeeper.storage.snapshot import SnapshotError
-from corral.zookeeper.storage.snapshot_file import load_snapshot
+from corral.zookeeper.storage.snapshot import SnapshotError, SnapshotReader, Trailer, load_tree
+from corral.zookeeper.storage.snapshot_file import load_snapshot, read_snapshot_bytes
 from corral.zookeeper.storage.txnlog import LogReader, LogReplay, read_from
 from corral.zookeeper.tree.datatree import DataTree
 
@@ -49,6 +49,8 @@ class Recovered:
     """How long replaying the logs took."""
     epoch_steps: Sequence[tuple[int, int]] = ()
     """See :attr:`LogReplay.epoch_steps`."""
+    is_fuzzy: bool = False
+    """Whether the snapshot has parts of transactions that the logs lack."""
 
     @property
     def is_new(self) -> bool:
@@ -74,7 +76,7 @@ def recover(
     - A log is damaged or missing.
     """
     started = time.perf_counter()
-    tree, snapshot, passed_over = _load_newest(snapshot_directory, owner_rules, digests=digests)
+    tree, snapshot, trailer, passed_over = _load_newest(snapshot_directory, owner_rules, digests=digests)
     if tree is None:
         first = next((each.path for each in list_logs(log_directory) if any(True for _ in LogReader(each.path))), None)
         if first is not None and not trust_empty:
@@ -109,11 +111,10 @@ def recover(
             "the tree's digest after zxid %#x is %d, but the log says %d: the server that wrote it had another tree",
             *(last[0], tree.digest, logged_digest),
         )
+    is_fuzzy = digests and tree.last_zxid < trailer.end_zxid and trailer.confirms(tree) is False
     _end_orphans(tree)
-    ended = time.perf_counter()
-    return Recovered(
-        tree, snapshot, count, mismatches, (loaded - started) * 1000, (ended - loaded) * 1000, replay.epoch_steps
-    )
+    load_ms, replay_ms = (loaded - started) * 1000, (time.perf_counter() - loaded) * 1000
+    return Recovered(tree, snapshot, count, mismatches, load_ms, replay_ms, replay.epoch_steps, is_fuzzy)
 
 
 def _with_all_of(
@@ -141,23 +142,24 @@ def _with_all_of(
 
 def _load_newest(
     directory: Path, owner_rules: OwnerRules, *, digests: bool
-) -> tuple[DataTree | None, SnapshotFile | None, dict[int, SnapshotError]]:
-    """The tree and its snapshot; and for each newer snapshot, by zxid, why it was skipped."""
+) -> tuple[DataTree | None, SnapshotFile | None, Trailer, dict[int, SnapshotError]]:
+    """The tree, its snapshot and that one's trailer; and for each newer snapshot, by zxid, why it was skipped."""
     snapshots = list_snapshots(directory)
     failures: dict[int, SnapshotError] = {}
     for snapshot in reversed(snapshots):
         try:
-            tree = load_snapshot(snapshot, owner_rules, digests=digests)
+            reader = SnapshotReader(read_snapshot_bytes(snapshot), snapshot.path)
+            tree = load_tree(reader, snapshot.zxid, owner_rules, digests=digests)
         except SnapshotError as error:
             log.warning("a damaged snapshot is skipped: %s", error)
             failures[snapshot.zxid] = error
             continue
         tree.rebuild_quotas()
-        return tree, snapshot, failures
+        return tree, snapshot, reader.trailer, failures
     if failures:
         newest = failures[max(failures)]
         raise StorageError(f"none of the {len(snapshots)} snapshots is whole; the newest: {newest}", directory)
-    return None, None, {}
+    return None, None, Trailer(), {}
 
 
 def _end_orphans(tree: DataTree) -> None:

@@ -8,9 +8,9 @@
     [long zxid, int digest version, long digest  seal]                        if digests are kept
     [long last zxid  seal]                                                    since 3.9
 
-A snapshot is fuzzy: the tree changes while its znodes are written, and replaying the log from the zxid in the file's
-name makes up for it. The last two sections say where the tree was when the last znode had been written: only a replay
-up to there gives a tree that ever was, so only there can the digest be compared.
+A snapshot that this module encodes is the tree of the zxid in its name, even if the tree changes meanwhile. Those of
+Apache's server and of Corral up to 0.3 are fuzzy: they have parts of later transactions, and replaying the log from the
+zxid in the name makes up for that. Their last two sections say where the tree was when the last znode had been written.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from corral.system.native import NATIVE
 from corral.zookeeper.tree.acl import decode_acl, encode_acl
 from corral.zookeeper.tree.datatree import DataTree
 from corral.zookeeper.tree.digest import DIGEST_MASK, DIGEST_VERSION
+from corral.zookeeper.tree.view import TreeView
 from corral.zookeeper.tree.znode import LENGTH, STAT, STAT_SIZE, Children, Znode
-from corral.zookeeper.tree.znode_table import lasting_paths
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -65,10 +65,9 @@ def seal(checksum: int) -> bytes:
 
 
 class SnapshotEncoder:
-    """Serialises a tree in pieces, between which the tree may change.
+    """Serialises the tree of ``zxid``, the present one, in pieces between which the tree may change.
 
-    Znodes created after the start are left out: the log brings them back, and their ACLs need not be in the table.
-    ``zxid`` is that of the start, the one for the file's name.
+    Call :meth:`close` if not all pieces are taken.
     """
 
     def __init__(self, tree: DataTree, *, digests: bool, last_zxid_section: bool) -> None:
@@ -76,10 +75,12 @@ class SnapshotEncoder:
         self.zxid = tree.last_zxid
         self.digests = digests
         self.last_zxid_section = last_zxid_section
-        self._end = (self.zxid, tree.digest)
-        self._paths = lasting_paths(tree.nodes)
+        self._digest = tree.digest
+        self._view = TreeView(tree.nodes, lambda path: _encode_znodes(tree, [path], {}))
+        tree.views.append(self._view)
+        self._removed: Iterator[bytes] | None = None
         self.total = len(tree.nodes) - 1
-        """The number of znodes at the start."""
+        """The number of znodes."""
 
     def head(self) -> bytes:
         """Header, sessions and ACL table: the first piece, to be taken before the tree changes."""
@@ -95,56 +96,61 @@ class SnapshotEncoder:
 
     def nodes(self, count: int) -> bytes | None:
         """The next znodes, at most ``count`` of them; None when all are written."""
-        paths = list(islice(self._paths, count))
+        view = self._view
+        paths = list(islice(view.paths, count))
         if not paths:
-            self._end = (self.tree.last_zxid, self.tree.digest)
-            return None
-        return self._encode(paths) if NATIVE is None else NATIVE.encode_znodes(self.tree, paths, self.zxid)
+            if self._removed is None:
+                self.close()
+                # The znodes that are left were removed, and so were their children. Sorted, parents come first.
+                self._removed = iter(sorted(view.old))
+            paths = list(islice(self._removed, count))
+        return _encode_znodes(self.tree, paths, view.old) if paths else None
 
-    # Twin in C: encode_znodes in native/zookeeper/snapshot.c
-    def _encode(self, paths: list[bytes]) -> bytes:
-        tree = self.tree
-        find = tree.nodes.get
-        special = tree.special_owners
-        zxid = self.zxid
-        pack_length = LENGTH.pack
-        pack_long = _LONG.pack
-        read_czxid = _LONG.unpack_from
-        parts: list[bytes] = []
-        add = parts.append
-        for path in paths:
-            node = find(path)
-            if node is None or path == b"/":
-                continue
-            body = node.body
-            at = len(body) - STAT_SIZE
-            if read_czxid(body, at)[0] > zxid:
-                continue
-            add(pack_length(len(path)))
-            add(path)
-            add(body[:at])
-            add(pack_long(node.acl))
-            children = node.children
-            if children is None and not special:
-                add(body[at:-16])
-                add(body[-8:])
-                continue
-            czxid, mzxid, ctime, mtime, version, cversion, aversion, owner, pzxid = tree.persisted(path, node)
-            add(_NODE_TAIL.pack(0, czxid, mzxid, ctime, mtime, version, cversion, aversion, owner, pzxid)[8:])
-        return b"".join(parts)
+    def close(self) -> None:
+        """Let the tree keep no more old znodes for this snapshot."""
+        if self._view in self.tree.views:
+            self.tree.views.remove(self._view)
 
     def sections(self) -> list[bytes]:
-        """What follows the znodes, each section to be sealed; the first is the end mark of the znodes.
-
-        To be called when ``nodes`` has come to its end. It does not look at the tree, which may be changing.
-        """
-        zxid, digest = self._end
+        """What follows the znodes, each section to be sealed; the first is the end mark of the znodes."""
         sections = [ROOT_MARK]
         if self.digests:
-            sections.append(_DIGEST.pack(zxid, DIGEST_VERSION, _signed(digest)))
+            sections.append(_DIGEST.pack(self.zxid, DIGEST_VERSION, _signed(self._digest)))
         if self.last_zxid_section:
-            sections.append(_LONG.pack(zxid))
+            sections.append(_LONG.pack(self.zxid))
         return sections
+
+
+# Twin in C: encode_znodes in native/zookeeper/snapshot.c
+def _encode_znodes(tree: DataTree, paths: list[bytes], old: dict[bytes, bytes]) -> bytes:
+    """The znodes of some paths. Those that ``old`` has are taken out of it instead."""
+    if NATIVE is not None:
+        return NATIVE.encode_znodes(tree, paths, old)
+    find = tree.nodes.get
+    special = tree.special_owners
+    pack_length = LENGTH.pack
+    pack_long = _LONG.pack
+    parts: list[bytes] = []
+    add = parts.append
+    for path in paths:
+        if path in old:
+            add(old.pop(path))
+            continue
+        node = find(path)
+        if node is None or path == b"/":
+            continue
+        body = node.body
+        at = len(body) - STAT_SIZE
+        add(pack_length(len(path)))
+        add(path)
+        add(body[:at])
+        add(pack_long(node.acl))
+        if node.children is None and not special:
+            add(body[at:-16])
+            add(body[-8:])
+        else:
+            add(_NODE_TAIL.pack(0, *tree.persisted(path, node))[8:])
+    return b"".join(parts)
 
 
 def _signed(value: int) -> int:
@@ -159,7 +165,25 @@ class Trailer:
     digest_version: int | None = None
     digest: int | None = None
     last_zxid: int | None = None
+    lacks_acls: bool = False
     seals: int = 0
+
+    @property
+    def end_zxid(self) -> int:
+        """The last transaction of which the snapshot may have parts; 0 if it does not say."""
+        return max(self.last_zxid or 0, self.digest_zxid or 0)
+
+    @property
+    def has_digest(self) -> bool:
+        """Whether there is a digest to compare. Apache's server writes zeros until it has applied a transaction."""
+        return self.digest is not None and bool(self.digest or self.digest_zxid)
+
+    def confirms(self, tree: DataTree) -> bool | None:
+        """Whether the loaded tree is that of :attr:`end_zxid`; None without a digest. The tree must have its digest."""
+        if not self.has_digest:
+            return None
+        # The digest does not cover ACLs, and the table of a fuzzy snapshot lacks those that were set meanwhile.
+        return self.digest == tree.digest and not self.lacks_acls
 
 
 @dataclass(slots=True)
@@ -287,7 +311,7 @@ def load_tree(reader: SnapshotReader, zxid: int, owner_rules: OwnerRules, *, dig
         acl = read_acl(data, data_end)[0]
         if not knows_acl(acl):
             # The ACL was set while the snapshot was written. The log sets it again; the number may mean another ACL.
-            acl = UNKNOWN_ACL_ID
+            acl, reader.trailer.lacks_acls = UNKNOWN_ACL_ID, True
         cversion, aversion, owner = read_kind(data, data_end + 44)
         length = data_end - data_at - 4
         tail_at = data_end + 8

@@ -9,6 +9,7 @@ from __future__ import annotations
 import gzip
 import struct
 import zlib
+from contextlib import closing
 from typing import TYPE_CHECKING, Final, Protocol
 
 from corral.jute.checksums import adler32
@@ -156,15 +157,16 @@ def write_snapshot(
     directory: Path, encoder: SnapshotEncoder, compression: str = "", filesystem: FileSystem = REAL
 ) -> Path:
     """Write a whole snapshot in one go."""
-    writer = SnapshotWriter(directory, encoder.zxid, compression, filesystem)
-    try:
-        writer.write(encoder.head())
-        while (piece := encoder.nodes(ENCODED_AT_ONCE)) is not None:
-            writer.write(piece)
-        return writer.finish(encoder.sections())
-    except BaseException:
-        writer.discard()
-        raise
+    with closing(encoder):
+        writer = SnapshotWriter(directory, encoder.zxid, compression, filesystem)
+        try:
+            writer.write(encoder.head())
+            while (piece := encoder.nodes(ENCODED_AT_ONCE)) is not None:
+                writer.write(piece)
+            return writer.finish(encoder.sections())
+        except BaseException:
+            writer.discard()
+            raise
 
 
 def read_snapshot_bytes(snapshot: SnapshotFile) -> bytes:

@@ -1,8 +1,8 @@
 """The tree of znodes and the one place where transactions change it (source: DataTree.processTxn).
 
 ``apply`` takes a transaction's record as encoded in the log and returns the body of the reply to the client. The events
-for watchers are left in ``changes``. Applying the same transaction again is harmless, which lets a snapshot be taken
-while the tree changes: recovery replays everything after the snapshot's zxid.
+for watchers are left in ``changes``. Applying the same transaction again is harmless, because a fuzzy snapshot of
+Apache's server has parts of the transactions that recovery replays.
 """
 
 from __future__ import annotations
@@ -55,6 +55,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
     from corral.zookeeper.tree.traffic import Traffic
+    from corral.zookeeper.tree.view import TreeView
 
 Change = tuple[
     Annotated[EventType, "C: CHANGE_EVENT"],
@@ -112,6 +113,7 @@ class DataTree:
         "session_closed",
         "sessions",
         "special_owners",
+        "views",
         "writes",
     )
 
@@ -136,6 +138,8 @@ class DataTree:
         self.reads: Shared[Traffic | None] = None
         self.writes: Shared[Traffic | None] = None
         """What clients read and write; None while nobody asks for it."""
+        self.views: Shared[list[TreeView]] = []
+        """One for each snapshot that is being encoded."""
         self._plant()
 
     def __repr__(self) -> str:
@@ -203,6 +207,12 @@ class DataTree:
         for path, node in self.nodes.items():
             if path != b"/":
                 yield path, node
+
+    # Twin in C: keep_old_znode in native/zookeeper/snapshot.c
+    def _keep_old(self, path: bytes, *, is_removed: bool = False) -> None:
+        """Let the snapshots under way keep a znode that is about to change."""
+        for view in self.views:
+            view.keep(ROOT if path == b"/" else path, is_removed=is_removed)
 
     # Filling from a snapshot
 
@@ -344,6 +354,8 @@ class DataTree:
     def put(self, path: bytes, body: bytes) -> bytes:
         """Give a znode that exists a new body; returns its encoded Stat."""
         node = self.nodes[path]
+        if self.views:
+            self._keep_old(path)
         difference = len(body) - len(node.body)
         self.data_size += difference
         node.body = body
@@ -413,6 +425,8 @@ class DataTree:
     ) -> bool:
         """Add a znode below an existing parent; False if the znode exists: then it only takes the ACL."""
         parent = self.nodes[parent_path]
+        if self.views:
+            self._keep_old(parent_path)
         acl_id = OPEN_ACL_ID if acl_bytes == OPEN_ACL_BYTES else self.acls.intern(acl_bytes)
         children = parent.children
         if children is None:
@@ -429,6 +443,8 @@ class DataTree:
         children.stale = True
         parent.digest = None
         if existing is not None:
+            self._keep_old(path)
+            self.acls.release(existing.acl)
             existing.acl = acl_id
             return False
         children.paths[path] = None
@@ -467,6 +483,9 @@ class DataTree:
     def remove(self, path: bytes, parent_path: bytes, zxid: int) -> bool:
         """Remove a znode and update its parent; False if the znode does not exist."""
         parent = self.nodes[parent_path]
+        if self.views:
+            self._keep_old(parent_path)
+            self._keep_old(path, is_removed=True)
         children = parent.children
         if children is None:
             children = parent.children = Children(0, STAT.unpack_from(parent.body, len(parent.body) - STAT_SIZE)[10])
@@ -514,6 +533,7 @@ class DataTree:
         if node is None:
             raise NoNodeError
         before = self._digest_of(path) if self.keeps_digest else 0
+        self._keep_old(path)
         old_acl = node.acl
         node.acl = self.acls.intern(encode_acl(acl))
         self.acls.release(old_acl)
@@ -617,7 +637,7 @@ class DataTree:
             usage = QuotaText()
         usage.count += count_difference
         usage.size += byte_difference
-        self._write_usage(node, usage)
+        self._write_usage(limited, node, usage)
 
     def _recount_usage(self, limited: bytes) -> None:
         node = self.nodes.get(usage_path(limited))
@@ -631,10 +651,11 @@ class DataTree:
             size += found.data_length
             if found.children is not None:
                 pending.extend(found.children.paths)
-        self._write_usage(node, QuotaText(count, size))
+        self._write_usage(limited, node, QuotaText(count, size))
 
-    def _write_usage(self, node: Znode, usage: QuotaText) -> None:
+    def _write_usage(self, limited: bytes, node: Znode, usage: QuotaText) -> None:
         """Replace the data of a usage znode; only its length shows in its stat, not even in the tree's data size."""
+        self._keep_old(usage_path(limited))
         data = usage.encode_usage()
         stat = bytearray(node.body[-STAT_SIZE:])
         stat[52:56] = LENGTH.pack(len(data))

@@ -13,6 +13,7 @@ from corral.zookeeper.server.config import from_properties, load
 from tests.support.certificates import client_context, write_pem, write_trust
 from tests.support.interop.peers import free_port
 from tests.support.zookeeper.admin_port import settings
+from tests.support.zookeeper.snapshot_bytes import snapshot_bytes, stat
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -98,11 +99,19 @@ async def test_snapshots_are_sent_and_restored(tmp_path: Path) -> None:
     assert b"the data stay as they are" in body
     assert "t-secret" not in str(await ask(port, "GET", "icfg"))
 
+    # A fuzzy snapshot of a server that was far ahead of this one.
+    fuzzy = snapshot_bytes({"": (b"", stat(0)), "/ahead": (b"", stat(7 << 32))}, {}, 5)
+    status, _, body = await ask(port, "POST", "restore", ROOT, fuzzy)
+    assert (status, b"accept_fuzzy=true" in body) == (409, True)
+    status, _, body = await ask(port, "POST", "restore?accept_fuzzy=true", ROOT, fuzzy)
+    assert json.loads(body)["last_zxid"] > 7 << 32
+    assert "may lack znodes" in json.loads(body)["warning"]
+
     status, _, body = await ask(port, "POST", "restore", ROOT, snapshot, tls)
     assert status == 200, body
     restored = json.loads(body)["last_zxid"]
     figures = dict(server.words.monitored())
-    assert (figures["cnt_restore_time"], figures["insecure_admin_count"]) == (1, 10)
+    assert (figures["cnt_restore_time"], figures["insecure_admin_count"]) == (2, 12)
     for _ in range(2):
         async with corral.connect(address) as zk:
             await zk.add_auth("digest", "root:r-secret")

@@ -17,7 +17,6 @@ from corral.jute.primitives import JuteError
 from corral.system.errors import StorageError
 from corral.system.net.listeners import close_listeners
 from corral.zookeeper.quorum.election.vote import Standing, Vote
-from corral.zookeeper.quorum.integrity import EPOCH_MAX
 from corral.zookeeper.quorum.leader.broadcast import Broadcast
 from corral.zookeeper.quorum.leader.confirmation import Confirmation
 from corral.zookeeper.quorum.leader.handover import Handover
@@ -48,6 +47,7 @@ from corral.zookeeper.quorum.packets import (
     packet_max_bytes,
 )
 from corral.zookeeper.quorum.snapshot_stream import encode_stream
+from corral.zookeeper.storage.epochs import EPOCH_MAX
 from corral.zookeeper.storage.snapshot import SnapshotEncoder
 
 if TYPE_CHECKING:
@@ -59,11 +59,11 @@ if TYPE_CHECKING:
     from corral.zookeeper.quorum.election.elector import Elector
     from corral.zookeeper.quorum.ensemble import Ensemble
     from corral.zookeeper.quorum.history import EpochOnDisk, History
-    from corral.zookeeper.quorum.lineage import Lineage
     from corral.zookeeper.quorum.member_server import MemberContext
     from corral.zookeeper.quorum.packets import LearnerInfo
     from corral.zookeeper.server.config import ServerConfig
     from corral.zookeeper.server.config.membership import PeerAddress
+    from corral.zookeeper.storage.lineage import Lineage
 
 _INTRODUCTION_MAX_BYTES: Final = 4096
 """Limit for the data of a learner's first packet, which has 20 bytes: an unknown peer must not fill the memory."""

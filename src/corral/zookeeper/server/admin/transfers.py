@@ -9,6 +9,7 @@ answer. A member of an ensemble refuses it, because the other members would keep
 from __future__ import annotations
 
 import asyncio
+import logging
 from http import HTTPStatus
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -19,8 +20,8 @@ from corral.system.http.server import BINARY, HttpResponse
 from corral.system.polling import poll_until
 from corral.zookeeper.server.admin.callers import identify
 from corral.zookeeper.server.authentication import AuthenticationError
+from corral.zookeeper.storage.backup import decode_backup
 from corral.zookeeper.storage.files import list_snapshots
-from corral.zookeeper.storage.snapshot import SnapshotReader, load_tree
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
@@ -43,6 +44,8 @@ _MEMBER: Final = (
     "this server is a member of an ensemble, and the others would keep their data. Stop all members, run"
     " `corral initialize --force --snapshot FILE --myid NUMBER CONFIG` for each with the same file, and start them"
 )
+
+log = logging.getLogger(__name__)
 
 
 class _RefusedError(Exception):
@@ -89,7 +92,7 @@ class Transfers:
             self._limit_rate(name, server)
             if name == "snapshot":
                 return await self._send(server, is_streamed=request.query.get("streaming", "true") != "false")
-            return await self._restore(server, request.body)
+            return await self._restore(server, request.body, accepts_fuzzy=request.query.get("accept_fuzzy") == "true")
         except _RefusedError as refusal:
             return HttpResponse.of_json({"command": name, "error": refusal.error}, refusal.status)
 
@@ -134,11 +137,12 @@ class Transfers:
         snapshotter = database.snapshotter
         await _wait_until_done(snapshotter)
         database.txn_log.roll()
+        wanted_zxid = snapshotter.tree.last_zxid
         snapshotter.start()
         await _wait_until_done(snapshotter)
         zxid = snapshotter.last_zxid
         path = next((each.path for each in list_snapshots(database.snapshot_directory) if each.zxid == zxid), None)
-        if path is None:
+        if path is None or zxid < wanted_zxid:
             raise _RefusedError(HTTPStatus.INTERNAL_SERVER_ERROR, "the snapshot could not be written; see the log")
         size = path.stat().st_size
         headers = {"last_zxid": f"{zxid:#x}", "snapshot_size": str(size)}
@@ -147,22 +151,27 @@ class Transfers:
             return HttpResponse.of_json(found)
         return HttpResponse(_read(path), BINARY, headers=headers)
 
-    async def _restore(self, server: AdministeredServer, body: bytes) -> HttpResponse:
+    async def _restore(self, server: AdministeredServer, body: bytes, *, accepts_fuzzy: bool) -> HttpResponse:
         if self._config.is_member:
             raise _RefusedError(HTTPStatus.CONFLICT, _MEMBER)
         rules = server.tree.owner_rules
-        digests = self._config.storage.digest_enabled
         began_ms = server.clock.monotonic_ms()
         try:
-            tree = await asyncio.to_thread(
-                lambda: load_tree(SnapshotReader(body, Path("the received snapshot")), 0, rules, digests=digests)
-            )
-            zxid = await server.replace_data(tree)
+            backup = await asyncio.to_thread(decode_backup, body, Path("the received snapshot"), rules)
+            if backup.is_consistent is False and not accepts_fuzzy:
+                server.stats.count("restore_error_count")
+                raise _RefusedError(
+                    HTTPStatus.CONFLICT, f"{backup.warning}. If it is the last copy, add ?accept_fuzzy=true"
+                )
+            zxid = await server.replace_data(backup.tree)
         except StorageError as error:
             server.stats.count("restore_error_count")
             raise _RefusedError(HTTPStatus.INTERNAL_SERVER_ERROR, f"the data stay as they are: {error}") from None
         server.stats.note("restore_time", server.clock.monotonic_ms() - began_ms)
-        return HttpResponse.of_json({"last_zxid": zxid, "command": "restore", "error": None})
+        if backup.warning:
+            log.warning("restored, but %s", backup.warning)
+        warning = {"warning": backup.warning} if backup.warning else {}
+        return HttpResponse.of_json({"last_zxid": zxid, **warning, "command": "restore", "error": None})
 
 
 async def _wait_until_done(snapshotter: Snapshotter) -> None:

@@ -1,0 +1,104 @@
+"""Epochs that begin without a quorum: after a restore, for a sole survivor, and when a member runs standalone.
+
+Other members may still have the old history, and go on with it. So such an epoch lies far ahead of all that they can
+reach by elections, and the lineage says where the histories part. All functions raise StorageError.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING, Final
+
+from corral.system.disk.filesystem import replace_file
+from corral.system.errors import DiskError, StorageError
+from corral.zookeeper.storage.files import ACCEPTED_EPOCH, ALONE, CURRENT_EPOCH, LINEAGE, read_number, write_number
+from corral.zookeeper.storage.lineage import EpochStart, Lineage
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from corral.system.disk.filesystem import FileSystem
+    from corral.system.host import Machine
+
+EPOCH_MAX: Final = 0x7FFFFFFF
+"""The largest number that fits into the file and the zxid."""
+EPOCH_JUMP: Final = 10_000
+"""More elections than members hold before an operator notices them."""
+
+log = logging.getLogger(__name__)
+
+
+def read_epoch(path: Path) -> int | None:
+    """The epoch in a file; None if there is no such file."""
+    epoch = read_number(path)
+    if epoch is not None and not 0 <= epoch <= EPOCH_MAX:
+        raise StorageError(f"{epoch} is not a valid epoch", path)
+    return epoch
+
+
+def read_lineage(directory: Path) -> Lineage:
+    """The lineage in a ``version-2`` directory; an empty one if the file is missing or damaged."""
+    path = directory / LINEAGE
+    try:
+        return Lineage.decode(path.read_bytes()) if path.exists() else Lineage()
+    except OSError as error:
+        raise DiskError("read the file", error, path) from error
+    except ValueError as error:
+        log.warning("%s: %s; the next epoch replaces it", path, error)
+        return Lineage()
+
+
+def write_lineage(directory: Path, lineage: Lineage, filesystem: FileSystem) -> None:
+    """Replace the lineage in a ``version-2`` directory."""
+    replace_file(directory / LINEAGE, lineage.encode(), filesystem)
+
+
+def far_ahead(epoch: int) -> int:
+    """The epoch that follows ``epoch`` without a quorum. It leaves half of the remaining epochs at least."""
+    return epoch + min(EPOCH_JUMP, (EPOCH_MAX - epoch + 1) // 2)
+
+
+class StandaloneEpoch:
+    """The epoch in which a standalone server writes to a directory that was a member's.
+
+    It begins with the first write. A member that was started standalone by mistake, and wrote nothing, must not win the
+    next election with old data.
+    """
+
+    def __init__(self, directory: Path, last_zxid: int, machine: Machine) -> None:
+        self._directory = directory
+        self._last_zxid = last_zxid
+        self._machine = machine
+        current, accepted = (read_number(directory / name) for name in (CURRENT_EPOCH, ACCEPTED_EPOCH))
+        self._reached = max(current or 0, last_zxid >> 32)
+        self._is_due = (current, accepted) != (None, None) and not current == accepted == last_zxid >> 32 == self._own()
+        self._epoch = far_ahead(min(max(self._reached, accepted or 0), EPOCH_MAX))
+        self.first_zxid = max(last_zxid, self._epoch << 32) if self._is_due else last_zxid
+        """The zxid before that of the first write."""
+
+    def _own(self) -> int | None:
+        """The last epoch that a standalone server has begun here."""
+        try:
+            return read_number(self._directory / ALONE)
+        except DiskError:
+            raise
+        except StorageError:
+            return None
+
+    def begin(self) -> None:
+        """Call this before each write to the log."""
+        if not self._is_due:
+            return
+        directory, machine, epoch = self._directory, self._machine, self._epoch
+        lineage = read_lineage(directory)
+        last = lineage.last_transaction(self._last_zxid)
+        start = EpochStart(epoch, machine.chance.getrandbits(64), machine.clock.wall_ms(), last)
+        write_lineage(directory, lineage.continued(self._reached, start), machine.filesystem)
+        for name in (ACCEPTED_EPOCH, CURRENT_EPOCH, ALONE):
+            write_number(directory / name, epoch, machine.filesystem)
+        self._is_due = False
+        log.warning(
+            "this server was a member of an ensemble, and now writes alone in epoch %d. If it returns, its writes or"
+            " those of the others after zxid %#x are set aside",
+            *(epoch, last),
+        )

@@ -118,4 +118,4 @@ def test_tails_are_bounded_and_push_no_history_out(tmp_path: Path) -> None:
     database = tmp_path / "version-2"
     for kind in (Kind.HISTORY, *[Kind.TAIL] * 25):
         (make_room(database, kind, REAL) / "data").touch()
-    assert [len(list_set_aside(database, kind)) for kind in Kind] == [1, KEPT[Kind.TAIL], 0]
+    assert [len(list_set_aside(database, kind)) for kind in Kind] == [1, KEPT[Kind.TAIL], 0, 0]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.system.metrics.exposition import GAUGE, Metric, Sample
@@ -12,6 +13,21 @@ if TYPE_CHECKING:
 LAG_MAX: Final = 10_000
 """Transactions that a voter may lag while clients write, and still count as in sync."""
 NO_LEADER: Final = "the quorum has no leader"
+WITHDRAWN: Final = "Its tree differs from that of the leading server. It is repaired once a quorum agrees on one tree."
+
+
+class Content(StrEnum):
+    """What the comparison of a member's tree with the others has shown."""
+
+    PROVEN = "proven"
+    UNPROVEN = "unproven"
+    """It, or the leader, is Apache's server or an earlier release, or keeps no digest."""
+    DIFFERS = "differs"
+
+    @classmethod
+    def of(cls, name: str | None) -> Content | None:
+        """The member of that name; None if there is none."""
+        return next((each for each in cls if each == name), None)
 
 
 class VoterView(NamedTuple):
@@ -20,6 +36,7 @@ class VoterView(NamedTuple):
     id: int
     lag: int | None
     """The transactions that it has yet to acknowledge; None if it is disconnected or silent."""
+    content: Content | None = None
 
     @property
     def is_in_sync(self) -> bool:
@@ -61,11 +78,19 @@ class QuorumView(NamedTuple):
         # Health checks search the output of `corral status` for "leader" and "follower", so these words are avoided.
         lags = ", ".join(f"{voter.id}={'absent' if voter.lag is None else voter.lag}" for voter in self.voters)
         in_sync = f"{len(self.in_sync)} of {len(self.voters)} in sync"
-        return f"Quorum: voter {self.leader} leads epoch {self.epoch}; {in_sync}; lag by voter: {lags}"
+        text = f"Quorum: voter {self.leader} leads epoch {self.epoch}; {in_sync}; lag by voter: {lags}"
+        for content in (Content.UNPROVEN, Content.DIFFERS):
+            if ids := [str(voter.id) for voter in self.voters if voter.content is content]:
+                text += f"; {content}: {', '.join(ids)}"
+        return text
 
     def to_json(self) -> dict[str, Any]:
         """The object that commands print, and the console gets."""
-        voters = [{"id": voter.id, "lag": voter.lag, "in_sync": voter.is_in_sync} for voter in self.voters]
+        voters = [
+            {"id": voter.id, "lag": voter.lag, "in_sync": voter.is_in_sync}
+            | ({"content": voter.content.value} if voter.content else {})
+            for voter in self.voters
+        ]
         return {"leader": self.leader, "epoch": self.epoch, "voters": voters}
 
     @classmethod
@@ -73,7 +98,8 @@ class QuorumView(NamedTuple):
         """Read what :meth:`to_json` made. Raises KeyError, TypeError."""
         if found is None:
             return None
-        return cls(found["leader"], found["epoch"], tuple(VoterView(row["id"], row["lag"]) for row in found["voters"]))
+        voters = (VoterView(row["id"], row["lag"], Content.of(row.get("content"))) for row in found["voters"])
+        return cls(found["leader"], found["epoch"], tuple(voters))
 
 
 class QuorumHealth(NamedTuple):
@@ -84,20 +110,25 @@ class QuorumHealth(NamedTuple):
     """None without a leader, or if the leader does not share it."""
     is_member_up: bool | None
     """Whether its own member leads or follows; None for a node that is only a broker."""
+    content: Content | None = None
+    """That of its own member."""
 
     def __str__(self) -> str:
         return NO_LEADER if self.leader is None else str(self.view or f"Quorum: voter {self.leader} leads")
 
     def metrics(self) -> Iterator[Metric]:
         """An unknown value has no sample."""
-        leader, view, is_up = self
+        leader, view, is_up, content = self
         voters = () if view is None else view.voters
         lags = [Sample(voter.lag, {"voter": str(voter.id)}) for voter in voters if voter.lag is not None]
         states = [Sample(voter.is_in_sync, {"voter": str(voter.id)}) for voter in voters]
+        differs, proven = ([Sample(content is each)] if content else [] for each in (Content.DIFFERS, Content.PROVEN))
         for name, samples, text in (
             ("has_leader", [Sample(leader is not None)], "1 if this process reaches a leader of the quorum."),
             ("leader_id", [Sample(-1 if leader is None else leader)], "Id of the quorum's leader; -1 without one."),
             ("member_up", [] if is_up is None else [Sample(is_up)], "1 if this member leads or follows."),
+            ("member_differs", differs, "1 if this member's tree differs from the leader's, or from a quorum's."),
+            ("member_proven", proven, "1 if this member's tree was compared with the others, and is the same."),
             ("voters", [] if view is None else [Sample(len(voters))], "Number of voters."),
             ("voters_in_sync", [] if view is None else [Sample(len(view.in_sync))], "Number of voters in sync."),
             ("voter_in_sync", states, "1 if a voter responds to the leader and keeps up."),

@@ -137,7 +137,8 @@ WITHOUT_CLIENT_FILES = re.compile(
     r"demo|format|takeover|broker|server|start|status|restart|stop|safe-to-stop"
     r"|(cluster|ensemble) (init|start|restart|stop)|ensemble status"
     # These connect to neither service.
-    r"|certs init|ensemble accept-loss|initialize|purge|simulate|(log|schema|snapshot) \w+|tiers (init|list)"
+    r"|certs init|ensemble (accept-loss|continue-alone)|initialize|purge|simulate|(log|schema|snapshot) \w+"
+    r"|tiers (init|list)"
     r"|timeline (attach|check|convert|delete|errors|list|query|status)"
 )
 

@@ -12,12 +12,15 @@ import click
 from corral.cli.clusters.member_table import print_members, print_quorum
 from corral.cli.clusters.move_leader import move_leader
 from corral.cli.clusters.options import listen_options, remote_options, target_argument
+from corral.cli.confirmation import confirm, yes_option
+from corral.cli.options import existing_file
 from corral.cli.output import TERMINAL
 from corral.ops.cluster.control import ask_all, member_as_json, quorum_of, restart_in_turn, start_all, stop_all
 from corral.ops.cluster.ensemble_files import PORTS_PER_MEMBER, ports_of_members, write_files
 from corral.ops.cluster.members import Remote, members_of
 from corral.ops.cluster.ports import choose_ports, explain_listen_errors
 from corral.ops.datadir.accept_loss import accept_voter_loss
+from corral.ops.datadir.survivor import continue_alone
 from corral.system.net.address import bracketed
 
 
@@ -104,6 +107,19 @@ def accept_loss(directory: Path) -> None:
     """
     accept_voter_loss(directory)
     click.echo("The voter will go on with the best data of a quorum.")
+
+
+@ensemble.command("continue-alone")
+@click.argument("configuration", metavar="ZOO_CFG", type=existing_file)
+@yes_option
+def continue_alone_command(configuration: Path, yes: bool) -> None:
+    """Make a stopped member the only voter, after the others are lost. Writes that only they had are lost.
+
+    Run it on that member's machine, and only when the others do not run. It removes them from ZOO_CFG, and keeps a copy
+    of that file. The member goes on in an epoch far ahead, so its data wins if they return.
+    """
+    confirm("Give up the other members, and the writes that only they have?", lambda: [str(configuration)], yes=yes)
+    continue_alone(TERMINAL, configuration)
 
 
 ensemble.add_command(move_leader)

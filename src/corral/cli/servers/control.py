@@ -22,6 +22,7 @@ from corral.ops.processes.background import Program
 from corral.ops.processes.pidfile import PidFile
 from corral.ops.processes.programs import pid_file_of, program_of
 from corral.ops.processes.server_arguments import ServerArguments
+from corral.system.quorum_view import WITHDRAWN, Content
 from corral.system.safe_stop import STOP_WARNING, Cause, verdict_to_json
 from corral.system.settings.errors import ConfigError
 
@@ -213,12 +214,16 @@ def print_status(program: Program, *, as_json: bool = False, is_local: bool = Fa
         return 1
     if status.mode is None:
         reason = "it has not joined a quorum" if status.kind == "server" else "it has not joined its cluster"
+        if status.waiting == WITHDRAWN:
+            reason = "its data may be wrong"
         click.echo(f"Error: the server is running but serves no clients, because {reason}.")
         if status.waiting is not None:
             click.echo(status.waiting)
         return 1
     if detail := status.quorum or status.waiting:
         click.echo(str(detail))
+    if status.content in (Content.UNPROVEN, Content.DIFFERS):
+        click.echo(f"Content: {status.content}")
     if status.has_quorum is False:
         click.echo("The cluster cannot react to a failure. Leave this server running, and start the missing voters.")
     click.echo(f"Mode: {status.mode}")

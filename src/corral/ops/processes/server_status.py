@@ -11,7 +11,7 @@ from corral.ops.processes.local_tls import local_context
 from corral.system import timeouts
 from corral.system.net.four_letter_words import send_word
 from corral.system.net.word_responses import READ_ONLY, parse_srvr
-from corral.system.quorum_view import QuorumView
+from corral.system.quorum_view import Content, QuorumView
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -43,6 +43,8 @@ class ServerStatus(NamedTuple):
     quorum: QuorumView | None = None
     has_quorum: bool | None = None
     """Whether the controllers of a node, or the coordination service of a broker, have a leader that responds."""
+    content: Content | None = None
+    """What comparing its tree with those of the other members has shown."""
 
     @property
     def serves(self) -> bool:
@@ -69,6 +71,8 @@ class ServerStatus(NamedTuple):
             found["quorum"] = self.quorum.to_json()
         if self.has_quorum is not None:
             found["has_quorum"] = self.has_quorum
+        if self.content is not None:
+            found["content"] = self.content.value
         return found
 
     @classmethod
@@ -86,6 +90,7 @@ class ServerStatus(NamedTuple):
             printed.get("waiting"),
             QuorumView.from_json(printed.get("quorum")),
             printed.get("has_quorum"),
+            Content.of(printed.get("content")),
         )
 
 
@@ -98,7 +103,11 @@ def ask_status(address: Address, timeout_s: float | None = None, tls: TlsSetting
         return ServerStatus(str(address))
     stats = parse_srvr(response)
     # Apache's servers log a word that they do not know. With leaderServes=no, only Corral's leader names its mode.
-    has_report = stats.mode in ("leader", "follower", "observer") and "corral" in (stats.version or "corral")
+    is_member = stats.mode in ("leader", "follower", "observer")
+    has_report = is_member and "corral" in (stats.version or "corral")
+    quorum, content = (
+        _ask_quorum(address, timeout_s, tls) if has_report else (None, Content.UNPROVEN if is_member else None)
+    )
     return ServerStatus(
         str(address),
         bool(response),
@@ -106,13 +115,17 @@ def ask_status(address: Address, timeout_s: float | None = None, tls: TlsSetting
         None if stats.zxid is None else hex(stats.zxid),
         None if stats.connections is None else stats.connections - 1,
         waiting=stats.election,
-        quorum=_ask_quorum(address, timeout_s, tls) if has_report else None,
+        quorum=quorum,
+        content=content,
     )
 
 
-def _ask_quorum(address: Address, timeout_s: float, tls: TlsSettings | None) -> QuorumView | None:
+def _ask_quorum(
+    address: Address, timeout_s: float, tls: TlsSettings | None
+) -> tuple[QuorumView | None, Content | None]:
     try:
         response = asyncio.run(send_word(address, "quor", timeout_s, None if tls is None else local_context(tls)))
-        return QuorumView.from_json(json.loads(response)["quorum"])
+        report = json.loads(response)
+        return QuorumView.from_json(report["quorum"]), Content.of(report.get("content", Content.UNPROVEN))
     except (OSError, ValueError, KeyError, TypeError):
-        return None
+        return None, None

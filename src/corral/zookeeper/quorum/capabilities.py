@@ -28,6 +28,8 @@ class Capability(IntFlag):
     """As a leader, it records each move of a session in the history, and answers CONFIRM."""
     HANDOVER = 4
     """It understands HAND_OVER."""
+    PROOFS = 8
+    """It proves its history and its tree, as :mod:`~corral.zookeeper.quorum.proof` says."""
     CONTACT_PROBES = 32
     """It responds to the probes of :mod:`~corral.zookeeper.quorum.contact_probes`."""
 

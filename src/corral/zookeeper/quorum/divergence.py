@@ -7,14 +7,17 @@ import logging
 from typing import TYPE_CHECKING, Final
 
 from corral.system.disk.filesystem import replace_file
+from corral.zookeeper.quorum.proof import Claim
 from corral.zookeeper.storage.errors import CorruptLogError, LogGapError
 from corral.zookeeper.storage.files import log_name
-from corral.zookeeper.storage.set_aside import Kind, make_room
+from corral.zookeeper.storage.set_aside import KEPT, Kind, list_set_aside, make_room
 from corral.zookeeper.storage.snapshot import SnapshotEncoder
 from corral.zookeeper.storage.snapshot_file import write_snapshot
 from corral.zookeeper.storage.txnlog.format import HEADER, TXN_HEADER, entry_zxid, frame_entries
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from corral.zookeeper.quorum.history import History
     from corral.zookeeper.storage.lineage import Lineage
 
@@ -43,6 +46,17 @@ class Divergence:
             self._has_other_transactions = leaders.has_forked(own, self._last, time_ms)
             self.has_forked = self._has_other_transactions or leaders.has_forked(own, history.last_zxid)
             self._kept = leaders.kept_of(self._last)
+
+    async def claim(self) -> Claim:
+        """What this member has at the last transaction that the lineages call common."""
+        history = self._history
+        entry = await history.find(self._kept)
+        has_digest = self._kept == self._last and history.database.config.storage.digest_enabled
+        return Claim(self._kept, entry and entry[: TXN_HEADER.size], history.tree.digest if has_digest else None)
+
+    def refute(self) -> None:
+        """The leader has found that this member's zxids stand for other transactions than its own."""
+        self._has_other_transactions = self.has_forked = True
 
     def set_aside(self, zxid: int) -> None:
         """Call this before a TRUNC or SNAP to ``zxid``. Raises StorageError."""
@@ -77,14 +91,29 @@ class Divergence:
         )
 
     def _set_tree_aside(self) -> None:
-        history = self._history
-        place = make_room(history.database.snapshot_directory, Kind.HISTORY, history.filesystem)
-        encoder = SnapshotEncoder(
-            history.tree, digests=history.database.config.storage.digest_enabled, last_zxid_section=False
-        )
-        write_snapshot(place, encoder, "", history.filesystem)
+        place = _write_tree(self._history, Kind.HISTORY)
         log.error(
             "the leader has another history, so acknowledged writes may be lost. This server's data, up to zxid %#x, is"
             " set aside in %s. To go back to it, restore that snapshot on all members",
             *(self._last, place),
         )
+
+
+def may_repair(history: History) -> bool:
+    """Whether a tree that differs may be replaced. If it keeps differing, repairs end until an operator has looked."""
+    return len(list_set_aside(history.database.snapshot_directory, Kind.DIVERGED)) < KEPT[Kind.DIVERGED]
+
+
+def set_diverged_tree_aside(history: History) -> None:
+    """Keep a tree that a quorum has outvoted. Raises StorageError."""
+    place = _write_tree(history, Kind.DIVERGED)
+    log.error("a quorum has another tree. This server takes that, and sets its own aside in %s", place)
+
+
+def _write_tree(history: History, kind: Kind) -> Path:
+    place = make_room(history.database.snapshot_directory, kind, history.filesystem)
+    digests = history.database.config.storage.digest_enabled
+    write_snapshot(
+        place, SnapshotEncoder(history.tree, digests=digests, last_zxid_section=False), "", history.filesystem
+    )
+    return place

@@ -27,9 +27,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-STRANGE_MAX: Final = 10_000
-"""If the digests still differ after this many transactions, the member's data comes from another ensemble. A tree that
-was sent while it changed lacks far fewer."""
 _apply_run: Final = None if NATIVE is None else NATIVE.apply_run
 """Applies and answers transactions as long as they are plain; see ``native/zookeeper/replay.c``."""
 
@@ -57,7 +54,6 @@ class ForwardedWrites:
     __slots__ = (
         "_after_batch",
         "_afterwards",
-        "_agrees",
         "_awaited",
         "_clock",
         "_digests",
@@ -68,12 +64,12 @@ class ForwardedWrites:
         "_session_moved",
         "_session_opened",
         "_stats",
-        "_strange",
         "_syncs",
         "_took",
         "_tree",
         "_watches",
         "closing",
+        "digest_differs",
         "dirty",
         "outstanding",
     )
@@ -116,10 +112,8 @@ class ForwardedWrites:
         self._took: Shared[dict[int, int]] = {}
         """How many writes took how many ms, for answers that are not in the metrics yet."""
         self._is_stopped = False
-        self._agrees = False
-        """Whether the tree's digest has once been the leader's."""
-        self._strange = 0
-        """The number of transactions after which it was not."""
+        self.digest_differs = False
+        """Whether the tree's digest differed from the leader's after the last transaction that had one."""
 
     @property
     def zxid(self) -> int:
@@ -202,7 +196,7 @@ class ForwardedWrites:
                 begun, index = index, _apply_run(self, tree, transactions, index, watches)
                 if digests and index > begun:
                     # A digest that differs once differs after all later transactions, too.
-                    self._check_digest(*transactions[index - 1], index - begun)
+                    self._check_digest(*transactions[index - 1])
                 if index == len(transactions):
                     break
             zxid, entry = transactions[index]
@@ -231,27 +225,15 @@ class ForwardedWrites:
             if waits is not None:
                 self._answer(session_id)
 
-    def _check_digest(self, zxid: int, entry: bytes, count: int = 1) -> None:
-        """Compare the tree's digest with the leader's, after ``count`` transactions of which this is the last."""
+    def _check_digest(self, zxid: int, entry: bytes) -> None:
+        """Compare the tree's digest with the leader's. A tree that was fuzzy is complete since UPTODATE."""
         digest = digest_of(entry)
-        if digest is None or (digest == self._tree.digest and self._agrees):
+        if digest is None or self.digest_differs == (digest != self._tree.digest):
             return
-        if digest == self._tree.digest:
-            self._agrees, self._strange = True, 0
-        elif self._agrees:
-            # A tree that was sent while it changed differs until it has all those changes. After that it must agree.
-            self._agrees = False
+        self.digest_differs = not self.digest_differs
+        if self.digest_differs:
             self._stats.count("digest_mismatches_count")
             log.error("digest after zxid %#x is %d, but %d on the leader", zxid, self._tree.digest, digest)
-        else:
-            already = self._strange >= STRANGE_MAX
-            self._strange += count
-            if self._strange >= STRANGE_MAX and not already:
-                self._stats.count("digest_mismatches_count")
-                log.error(
-                    "digest differs from the leader's after %d transactions: the data may be another ensemble's",
-                    STRANGE_MAX,
-                )
 
     def synced(self, data: bytes | None) -> None:
         """The leader has answered the oldest sync. ``data`` is QUORUM if a quorum has confirmed that it led."""

@@ -14,7 +14,9 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
+from contextlib import suppress
 from functools import partial
+from itertools import islice, pairwise
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.jute.ops import SET_DATA
@@ -26,6 +28,7 @@ from corral.system.errors import StorageError
 from corral.zookeeper.quorum.election.vote import Standing
 from corral.zookeeper.quorum.ensemble import Ensemble, parse_ensemble
 from corral.zookeeper.quorum.integrity import Integrity
+from corral.zookeeper.quorum.proof import Fingerprint
 from corral.zookeeper.storage.epochs import read_epoch, read_lineage, write_lineage
 from corral.zookeeper.storage.errors import LogGapError
 from corral.zookeeper.storage.files import (
@@ -94,6 +97,8 @@ class History:
         self.lineage = Lineage()
         self.held: HeldClients | None = None
         """The connections that wait for the next term. They must see every change of the tree."""
+        self.repair_epoch: int | None = None
+        """The epoch whose leader has a quorum for its tree, and has told this member to take it."""
 
     def open(self, loop: asyncio.AbstractEventLoop, is_only_voter: Callable[[], bool]) -> None:
         """Open the database, and find out whether it is complete. Raises StorageError."""
@@ -113,6 +118,27 @@ class History:
     def last_zxid(self) -> int:
         """The last applied transaction; after :meth:`settle` also the last one in the log."""
         return self.tree.last_zxid
+
+    def fingerprint(self) -> Fingerprint:
+        """A summary of the tree, to compare with other members."""
+        digests = self.database.config.storage.digest_enabled
+        return Fingerprint.of(self.tree, self.lineage.last_transaction(self.last_zxid), digests=digests)
+
+    async def find(self, zxid: int) -> bytes | None:
+        """An applied transaction; None if neither memory nor a readable log has it."""
+        if not zxid & _COUNTER or zxid > self.last_zxid:
+            return None
+        if self.recent and self.recent[0][0] <= zxid:
+            return next((entry for each, entry in self.recent if each == zxid), None)
+        logged, found = self.database.logged_after(zxid - 1), []
+
+        def read() -> None:
+            with suppress(StorageError):
+                found.extend(entry for each, entry in islice(logged, 1) if each == zxid)
+
+        # Without a mark, the log is read from its beginning.
+        await self.database.machine.run_aside(read)
+        return found[0] if found else None
 
     # Epochs
 
@@ -318,20 +344,23 @@ class History:
         except LogGapError:
             return False
 
-    async def replace(self, tree: DataTree, zxid: int) -> HistoryOnDisk:
-        """Replace the whole history by a tree as of ``zxid`` (SNAP)."""
+    async def replace(self, tree: DataTree, zxid: int, *, may_be_fuzzy: bool = False) -> HistoryOnDisk:
+        """Replace the whole history by a tree as of ``zxid`` (SNAP).
+
+        The snapshot of a tree that may be fuzzy gets no digest, so that no restore takes it for consistent.
+        """
         await self.database.settle()
-        self._rewrite = partial(self._replace, tree, zxid)
+        self._rewrite = partial(self._replace, tree, zxid, may_be_fuzzy=may_be_fuzzy)
         self._finish_rewrite()
         return HistoryOnDisk(zxid)
 
-    def _replace(self, tree: DataTree, zxid: int) -> None:
+    def _replace(self, tree: DataTree, zxid: int, *, may_be_fuzzy: bool) -> None:
         self.database.txn_log.close()
         storage = self.database.config.storage
         encoder = SnapshotEncoder(
             tree,
-            digests=storage.digest_enabled,
-            last_zxid_section=storage.serialize_last_processed_zxid_enabled,
+            digests=storage.digest_enabled and not may_be_fuzzy,
+            last_zxid_section=storage.serialize_last_processed_zxid_enabled and not may_be_fuzzy,
         )
         # The files of an incomplete member may be of another history, with the same zxids.
         keeps_files = self.integrity.standing is not Standing.INCOMPLETE
@@ -410,6 +439,9 @@ class History:
             log.info("cannot synchronise a learner at zxid %#x from the log: %s", zxid, error)
             return None
         if not found or found[0][0] > zxid or found[-1][0] < self._base_zxid:
+            return None
+        # Zxids do not show that a log is missing at the end of an epoch.
+        if any(b >> 32 != a >> 32 and self.lineage.skips(a, b) for (a, _), (b, _) in pairwise(found)):
             return None
         # If a snapshot's last transaction is in no log, the snapshot came from a leader. The result would lack that
         # transaction, and may have others that were dropped for the snapshot.

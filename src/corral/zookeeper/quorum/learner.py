@@ -18,11 +18,13 @@ from corral.jute.ops import RECONFIG
 from corral.jute.primitives import JuteError
 from corral.system.backoff import Backoff
 from corral.system.native import NATIVE
-from corral.zookeeper.quorum.divergence import Divergence
+from corral.system.quorum_view import Content
+from corral.zookeeper.quorum.divergence import Divergence, set_diverged_tree_aside
 from corral.zookeeper.quorum.election.vote import Standing, Vote
 from corral.zookeeper.quorum.ensemble import parse_ensemble
 from corral.zookeeper.quorum.leader.handover import decode_appointment
 from corral.zookeeper.quorum.leader.reconfiguration import is_reconfiguration, read_reconfiguration
+from corral.zookeeper.quorum.learner_content import LearnerContent
 from corral.zookeeper.quorum.learner_server import LearnerServer
 from corral.zookeeper.quorum.member_report import Progress, decode_progress
 from corral.zookeeper.quorum.packet_stream import PacketStream
@@ -40,11 +42,13 @@ from corral.zookeeper.quorum.packets import (
     LearnerInfo,
     Packet,
     PacketType,
+    asks_for_proof,
     decode_leader_info,
     pack,
     pack_bare,
     packet_max_bytes,
 )
+from corral.zookeeper.quorum.proof import decode_common
 from corral.zookeeper.quorum.snapshot_stream import SnapshotStream
 from corral.zookeeper.storage.snapshot import SnapshotError
 from corral.zookeeper.storage.txnlog import entry_age_ms, is_whole
@@ -134,6 +138,8 @@ class Learning:
         self._unsynced_bytes = 0
         self._is_syncing = False
         self._is_over = False
+        self._leader_proves = False
+        self._content = LearnerContent(history)
 
     async def learn(self) -> None:
         """Follow until the leader is lost. Raises StorageError if the disk fails."""
@@ -217,6 +223,7 @@ class Learning:
             raise JuteError(f"the leader's first packet is {packet!r}")
         self.epoch = epoch = packet.zxid >> 32
         lineage = decode_leader_info(packet.data)
+        self._leader_proves = asks_for_proof(packet.data)
         divergence = Divergence(history, lineage)
         # Corral's leader answers a member of a later epoch only after a quorum has confirmed that it still leads. That
         # quorum has forgotten the later epoch.
@@ -238,10 +245,12 @@ class Learning:
             history.promise(epoch)
         data = told.to_bytes(4, "big", signed=True)
         needs_tree = lineage is not None and history.integrity.standing is Standing.INCOMPLETE and history.last_zxid > 0
-        if needs_tree:
+        if needs_tree or history.repair_epoch == epoch:
             data += WANTS_SNAPSHOT
         elif lineage is not None and history.held is not None:
             data += WANTS_DIFFERENCE
+        if self._leader_proves:
+            data += (await divergence.claim()).encode()
         stream.write(pack(PacketType.ACK_EPOCH, history.last_zxid, data))
         base = await self._take_base(await stream.read(), divergence)
         if lineage is not None:
@@ -272,16 +281,30 @@ class Learning:
                     tree = collected.tree(packet.zxid, self.history.owner_rules, digests=digests)
                 except SnapshotError as error:
                     raise JuteError(f"the leader has sent a damaged tree: {error}") from None
-                divergence.set_aside(packet.zxid)
-                return await self.history.replace(tree, packet.zxid)
+                self._set_aside_before(packet, divergence)
+                return await self.history.replace(tree, packet.zxid, may_be_fuzzy=not self._leader_proves)
             case _:
                 raise JuteError(f"the leader has sent {packet!r} instead of its history")
+
+    def _set_aside_before(self, snap: Packet, divergence: Divergence) -> None:
+        """Keep what the leader's tree lacks."""
+        history = self.history
+        common = decode_common(snap.data) if self._leader_proves else snap.zxid
+        if common is None:
+            # The files have the leader's zxids for other transactions, so none of them may stay.
+            history.integrity.mark_incomplete()
+            divergence.refute()
+        elif history.repair_epoch == self.epoch:
+            set_diverged_tree_aside(history)
+        history.repair_epoch = None
+        divergence.set_aside(common or 0)
 
     async def _take_history(self, base: HistoryOnDisk) -> EpochOnDisk:
         """Read all transactions up to NEWLEADER, then make them and the epoch durable."""
         committed: list[tuple[int, bytes]] = []
         proposed: deque[tuple[int, bytes]] = deque()
         self._last_proposed = base.zxid
+        fingerprint: Packet | None = None
         kind = 0
         while kind != NEW_LEADER:
             for kind, zxid, data, _ in await self._stream.read_many(NEW_LEADER):
@@ -296,6 +319,8 @@ class Learning:
                     if not proposed or proposed[0][0] != zxid:
                         raise JuteError(f"{zxid:#x} is committed before the oldest proposal")
                     committed.append(proposed.popleft())
+                elif kind == PacketType.FINGERPRINT:
+                    fingerprint = Packet(kind, zxid, data)
                 elif kind == NEW_LEADER:
                     self._new_members = _parse_members(data)
                     if self._new_members is not None:
@@ -303,6 +328,8 @@ class Learning:
                 else:
                     raise JuteError(f"{Packet(kind, zxid, data)!r} during synchronisation")
         on_disk = await self.history.append(committed)
+        if fingerprint is not None:
+            self._content.compare(fingerprint)
         for _, entry in committed:
             if is_reconfiguration(entry):
                 self._elector.activate(read_reconfiguration(entry))
@@ -401,6 +428,15 @@ class Learning:
             case PacketType.HAND_OVER:
                 self.appointment = decode_appointment(packet.data)
                 raise LeaderLostError(f"it hands over to server {self.appointment.leader}")
+            case PacketType.FINGERPRINT if self.server is not None:
+                self._stream.write(self._content.compare(packet))
+                self.server.withdraw(self.is_withdrawn)
+            case PacketType.REPAIR if self.is_withdrawn:
+                self.history.repair_epoch = self.epoch
+                raise LeaderLostError("a quorum has another tree, which this server will take")
+            case PacketType.REPAIR:
+                # The znodes that differed are deleted by now.
+                pass
             case PacketType.CAPABILITIES if self.server is not None:
                 self._context.capabilities.adopt(packet.data or b"")
                 self.server.capabilities_changed()
@@ -412,7 +448,24 @@ class Learning:
         data, received_at = self._shared
         return decode_progress(data, asyncio.get_running_loop().time() - received_at)
 
+    @property
+    def is_withdrawn(self) -> bool:
+        """Whether it serves no clients because its tree differs. It still votes and logs: its history is right."""
+        return self._content.own is Content.DIFFERS
+
+    def contents(self) -> dict[int, Content]:
+        """What comparing their trees has shown of the members."""
+        if self._leader_proves:
+            own = self._content.own
+            return self._content.others | ({} if own is None else {self.me: own})
+        # Such a leader does not ask the others, so nothing says which copy is the bad one.
+        differs = self.server is not None and self.server.forwarding.digest_differs
+        unproven = dict.fromkeys(self._elector.election.voters, Content.UNPROVEN)
+        return unproven | {self.me: Content.DIFFERS if differs else Content.UNPROVEN}
+
     async def _start_serving(self) -> None:
+        if self.is_withdrawn:
+            self.history.close_held("the tree differs from the leader's")
         server = LearnerServer(
             self.config,
             self.history.database,
@@ -422,6 +475,7 @@ class Learning:
             is_observer=self._is_observer,
         )
         await server.begin_term(self.epoch, self.history)
+        server.withdraw(self.is_withdrawn)
         self.server = server
         # This acknowledgement tells the leader that this server serves clients. The leader does not count it.
         self._stream.write(pack(ACK, self.epoch << 32))
@@ -512,7 +566,9 @@ class Learning:
         batch, self._unsynced, self._unsynced_bytes = self._unsynced, [], 0
         self._is_syncing = True
         database = self.history.database
-        database.about_to_log(len(batch))
+        # A tree from another leader may be fuzzy until UPTODATE, and a snapshot must not be.
+        if self._leader_proves or self.server is not None:
+            database.about_to_log(len(batch))
 
         def synced() -> None:
             self._is_syncing = False

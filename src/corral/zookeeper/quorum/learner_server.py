@@ -85,6 +85,15 @@ class LearnerServer(TermServer):
         )
         return self.forwarding
 
+    def withdraw(self, is_withdrawn: bool) -> None:
+        """Close all connections of clients and take no more, or take them again."""
+        if is_withdrawn != self.takes_clients:
+            return
+        self.takes_clients = self.clients.is_accepting = not is_withdrawn
+        self.context.client_port.server = None if is_withdrawn else self
+        for connection in list(self.connections):
+            connection.abort()
+
     def _session_moved(self, session_id: int) -> None:
         """The client has a newer connection. If that is one to this server, it still waits for the leader."""
         session = self.tracker.sessions.get(session_id)

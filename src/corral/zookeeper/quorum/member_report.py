@@ -12,7 +12,7 @@ import struct
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.system.backoff import Backoff
-from corral.system.quorum_view import QuorumHealth, QuorumView, VoterView
+from corral.system.quorum_view import Content, QuorumHealth, QuorumView, VoterView
 from corral.system.safe_stop import Cause, Obstacle, quorum_obstacles
 from corral.zookeeper.quorum.ensemble import Ensemble
 from corral.zookeeper.server.config.membership import Member
@@ -58,6 +58,13 @@ class MemberReport(NamedTuple):
     """The committed configuration, and a proposed one."""
     progress: Sequence[Progress]
     """Empty if the leader has not shared it."""
+    contents: Sequence[tuple[int, Content]] = ()
+    """What comparing their trees has shown of the members."""
+
+    @property
+    def content(self) -> Content | None:
+        """That of this member."""
+        return dict(self.contents).get(self.me)
 
     @property
     def silence_max_s(self) -> float:
@@ -71,11 +78,13 @@ class MemberReport(NamedTuple):
         limit_s = self.silence_max_s if heard_within_s is None else heard_within_s
         lags = {row.sid: row.lag for row in self.progress if row.silent_s <= limit_s}
         voters = sorted({sid for ensemble in self.ensembles for sid in ensemble.voters})
-        return QuorumView(self.leader, self.epoch, tuple(VoterView(sid, lags.get(sid)) for sid in voters))
+        contents = dict(self.contents)
+        views = tuple(VoterView(sid, lags.get(sid), contents.get(sid)) for sid in voters)
+        return QuorumView(self.leader, self.epoch, views)
 
     def health(self) -> QuorumHealth:
         """For readiness and metrics."""
-        return QuorumHealth(self.leader, self.view(), self.leader is not None)
+        return QuorumHealth(self.leader, self.view(), self.leader is not None, self.content)
 
     def obstacles(self, heard_within_s: float | None = None) -> list[Obstacle]:
         """Why this member may not stop."""
@@ -86,10 +95,11 @@ class MemberReport(NamedTuple):
         return quorum_obstacles(self.me, view, lambda sids: all(each.is_quorum(sids) for each in self.ensembles))
 
     def encode(self) -> str:
-        """A line of JSON. ``quorum`` is for readers that do not evaluate the other fields."""
+        """A line of JSON. ``quorum`` and ``content`` are for readers that do not evaluate the other fields."""
         view = self.view()
         rules = [_voting_rule(ensemble) for ensemble in self.ensembles]
-        return json.dumps(self._asdict() | {"ensembles": rules, "quorum": view and view.to_json()}) + "\n"
+        shown = {"ensembles": rules, "quorum": view and view.to_json(), "content": self.content}
+        return json.dumps(self._asdict() | shown) + "\n"
 
     @classmethod
     def decode(cls, text: str) -> MemberReport | None:
@@ -98,7 +108,8 @@ class MemberReport(NamedTuple):
             found = json.loads(text)
             ensembles = [_ensemble_of(each) for each in found["ensembles"]]
             progress = [Progress(*row) for row in found["progress"]]
-            return cls(found["me"], found["leader"], found["epoch"], found["tick_s"], ensembles, progress)
+            contents = [(sid, Content(name)) for sid, name in found.get("contents", ())]
+            return cls(found["me"], found["leader"], found["epoch"], found["tick_s"], ensembles, progress, contents)
         except (ValueError, KeyError, TypeError):
             return None
 

@@ -27,6 +27,8 @@ _INT: Final = struct.Struct(">i")
 _LEARNER_INFO: Final = struct.Struct(">qiq")
 EXTENSION: Final = b"corral"
 """Stands before what Corral adds to the data of LEARNERINFO, LEADERINFO and ACKEPOCH. Apache's servers skip it."""
+_ASKS_FOR_PROOF: Final = b"proofs"
+"""Replaces it in a LEADERINFO, for a learner that can prove its history."""
 WANTS_SNAPSHOT: Final = EXTENSION + b":snap"
 """Follows the epoch in an ACKEPOCH."""
 WANTS_DIFFERENCE: Final = EXTENSION + b":diff"
@@ -78,6 +80,10 @@ class PacketType(IntEnum):
     """A learner sends its time as the zxid, and its live sessions. The leader returns the time after a PING round."""
     HAND_OVER = 102
     """From a learner, the zxid is the id of the wanted leader. From the leader, the data is the successor's vote."""
+    FINGERPRINT = 103
+    """A summary of the sender's tree. The zxid is the number of the leader's round, or 0 if it wants no response."""
+    REPAIR = 104
+    """A quorum has the leader's tree, and the learner is to take it."""
 
 
 PROPOSAL: Final = int(PacketType.PROPOSAL)
@@ -361,14 +367,20 @@ def decode_learner_info(data: bytes | None) -> LearnerInfo:
     return LearnerInfo(server_id, version if len(data) >= 12 else 1, config_version if len(data) >= 20 else 0)
 
 
-def encode_leader_info(lineage: Lineage | None) -> bytes:
+def encode_leader_info(lineage: Lineage | None, *, with_proof: bool = False) -> bytes:
     """The data of a LEADERINFO."""
-    return _INT.pack(PROTOCOL_VERSION) + (b"" if lineage is None else EXTENSION + lineage.encode())
+    tag = _ASKS_FOR_PROOF if with_proof else EXTENSION
+    return _INT.pack(PROTOCOL_VERSION) + (b"" if lineage is None else tag + lineage.encode())
+
+
+def asks_for_proof(data: bytes | None) -> bool:
+    """Whether the leader that has sent this LEADERINFO compares histories and trees."""
+    return data is not None and data.startswith(_ASKS_FOR_PROOF, _INT.size)
 
 
 def decode_leader_info(data: bytes | None) -> Lineage | None:
     """The leader's lineage, if it has sent one. Raises JuteError."""
-    if data is None or not data.startswith(EXTENSION, _INT.size):
+    if data is None or not data.startswith((EXTENSION, _ASKS_FOR_PROOF), _INT.size):
         return None
     try:
         return Lineage.decode(data[_INT.size + len(EXTENSION) :])

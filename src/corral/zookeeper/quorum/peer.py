@@ -12,6 +12,7 @@ from corral.system.disk.open_files import ADVICE
 from corral.system.errors import DiskError, StorageError, is_shortage
 from corral.system.host import Machine
 from corral.system.net.listeners import ANY_ADDRESSES
+from corral.system.quorum_view import WITHDRAWN
 from corral.zookeeper.quorum.capabilities import Capabilities, Capability
 from corral.zookeeper.quorum.configuration_files import ConfigurationFiles
 from corral.zookeeper.quorum.contact_probes import ContactProbes, Probe, ProbeResponse
@@ -27,6 +28,7 @@ from corral.zookeeper.quorum.member_security import MemberSecurity
 from corral.zookeeper.quorum.member_server import MemberContext
 from corral.zookeeper.quorum.monitoring import member_facts, waiting_text
 from corral.zookeeper.quorum.read_only import GRACE_MIN_MS, ReadOnlyServer
+from corral.zookeeper.quorum.standalone_voters import find_standalone_voters
 from corral.zookeeper.server.database import Database
 from corral.zookeeper.server.network.client_port import ClientPort
 from corral.zookeeper.server.stats import ServerStats
@@ -109,12 +111,13 @@ class Peer:
         )
         self.elector.election.founding_s = config.tick_time_ms / 1000 if founding_s is None else founding_s
         self.elector.moved = self._members_changed
+        self._asks_client_ports = client_port is None
         self.client_port = client_port or ClientPort(config, machine)
         self.client_port.stats = self._stats
-        self.client_port.words.waiting = lambda: self.waiting if self.elector.election.roll_call.incomplete() else ""
+        self.client_port.words.waiting = self._why_unserved
         self._appointment: Vote | None = None
         self._is_stopping = False
-        supported = Capability.KEEPER_WRITES | Capability.HANDOVER
+        supported = Capability.KEEPER_WRITES | Capability.HANDOVER | Capability.PROOFS
         if config.quorum.keeps_connections:
             supported |= Capability.KEPT_CONNECTIONS | Capability.CONTACT_PROBES
         self.capabilities = Capabilities(me, supported, lambda: self.elector.election.voters)
@@ -177,6 +180,7 @@ class Peer:
             self.history.open(loop, self._is_only_voter)
             if self.history.integrity.standing is Standing.NEW and not self._votes_without_history:
                 self.history.integrity.mark_incomplete()
+            await self._look_for_standalone_voters()
             self.is_open = True
             if self._files is not None:
                 self._remember(self._files)
@@ -188,6 +192,24 @@ class Peer:
         self._note_for_audit("serverStart", "success")
         self._runner = loop.create_task(self._run(), name=f"corral-peer-{self.me}")
         self._runner.add_done_callback(self._runner_over)
+
+    async def _look_for_standalone_voters(self) -> None:
+        """Found no empty ensemble while a voter has data, but does not know yet that it is a member."""
+        history = self.history
+        if self._asks_client_ports and history.integrity.standing is Standing.NEW and history.last_zxid == 0:
+            timeout_s = self.config.tick_time_ms / 1000
+            if found := await find_standalone_voters(self.me, self.ensemble, self.port, timeout_s):
+                log.warning("server %d still runs standalone and has data: restart it as a member", found[0])
+                history.integrity.mark_incomplete()
+
+    def _why_unserved(self) -> str:
+        if self._is_withdrawn:
+            return WITHDRAWN
+        return self.waiting if self.elector.election.roll_call.incomplete() else ""
+
+    @property
+    def _is_withdrawn(self) -> bool:
+        return isinstance(self.term, Learning) and self.term.is_withdrawn
 
     def _is_only_voter(self) -> bool:
         recorded = None if self._files is None else self._files.recall()
@@ -223,17 +245,17 @@ class Peer:
 
     def report(self) -> MemberReport:
         """What this member knows of its quorum."""
-        epoch, progress = (
-            (0, []) if self.term is None or self.leader is None else (self.term.epoch, self.term.progress())
-        )
-        tick_s = self.config.tick_time_ms / 1000
-        return MemberReport(self.me, self.leader, epoch, tick_s, self.elector.election.ensembles, progress)
+        term, tick_s, ensembles = self.term, self.config.tick_time_ms / 1000, self.elector.election.ensembles
+        if term is None or self.leader is None:
+            return MemberReport(self.me, None, 0, tick_s, ensembles, [], [])
+        contents = sorted(term.contents().items())
+        return MemberReport(self.me, self.leader, term.epoch, tick_s, ensembles, term.progress(), contents)
 
     @property
     def words(self) -> FourLetterWords:
         """The admin commands of the server that serves clients now, or of this member if none does."""
         server = self.server or self.read_only
-        return server.words if server is not None else self.client_port.words
+        return server.words if server is not None and not self._is_withdrawn else self.client_port.words
 
     def _facts(self) -> MemberFacts:
         """What the admin port tells about this member."""
@@ -386,7 +408,8 @@ class Peer:
         election = self.elector.election
         if election.roll_call.standing is Standing.INCOMPLETE:
             history.integrity.mark_incomplete()
-            if elected.role is Role.LEADING:
+            # A standalone server that new members have waited for has lost nothing.
+            if elected.role is Role.LEADING and history.accepted_epoch:
                 log.error("server %d has the best history, but has lost data: writes may be missing", self.me)
         if elected.role is not Role.OBSERVING:
             self._stats.note("election_time", self._clock.monotonic_ms() - began_ms)

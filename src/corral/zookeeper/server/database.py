@@ -16,7 +16,7 @@ from corral.system.disk.filesystem import remove_if_present, sync_path
 from corral.system.disk.lock import DirectoryLock
 from corral.system.errors import DiskError, StorageError
 from corral.zookeeper.server.log_flusher import LogFlusher
-from corral.zookeeper.server.snapshots import SnapshotSchedule, Snapshotter
+from corral.zookeeper.server.snapshots import NODES_PER_PIECE, SnapshotSchedule, Snapshotter
 from corral.zookeeper.storage.backup import FUZZY
 from corral.zookeeper.storage.files import (
     ACCEPTED_EPOCH,
@@ -63,6 +63,8 @@ class Database:
     tree: DataTree
     txn_log: TxnLogWriter
     snapshotter: Snapshotter
+    nodes_per_piece = NODES_PER_PIECE
+    """A simulation lowers it, so that its small trees also change while a snapshot is written."""
 
     def __init__(
         self,
@@ -145,7 +147,13 @@ class Database:
             self.snapshotter.stop()
         self.tree = tree
         self.snapshotter = Snapshotter(
-            tree, self.snapshot_directory, self.config.storage, self._loop, self.stats, self.machine
+            tree,
+            self.snapshot_directory,
+            self.config.storage,
+            self._loop,
+            self.stats,
+            self.machine,
+            self.nodes_per_piece,
         )
 
     def _recover(self, guard: RecoveryGuard) -> Recovered:

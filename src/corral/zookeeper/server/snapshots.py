@@ -85,7 +85,9 @@ class Snapshotter:
         loop: asyncio.AbstractEventLoop,
         stats: ServerStats,
         machine: Machine,
+        nodes_per_piece: int = NODES_PER_PIECE,
     ) -> None:
+        self._nodes_per_piece = nodes_per_piece
         self.tree = tree
         self.directory = directory
         self.config = config
@@ -157,7 +159,7 @@ class Snapshotter:
             self._loop.call_later(PAUSE_S, self._next_piece, running)
             return
         started = time.perf_counter()
-        piece = running.encoder.nodes(NODES_PER_PIECE)
+        piece = running.encoder.nodes(self._nodes_per_piece)
         self._note_stall(started)
         if piece is None:
             self._submit(running, lambda: self._finish(running))

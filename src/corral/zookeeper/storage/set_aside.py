@@ -28,9 +28,11 @@ class Kind(StrEnum):
     """A log of the last transactions, which the leader lacks."""
     DAMAGED = "damaged"
     """The files of a damaged database."""
+    DIVERGED = "diverged"
+    """A snapshot of a tree that differed from a quorum's, although it had the same history."""
 
 
-KEPT: Final = {Kind.HISTORY: 3, Kind.TAIL: 20, Kind.DAMAGED: 2}
+KEPT: Final = {Kind.HISTORY: 3, Kind.TAIL: 20, Kind.DAMAGED: 2, Kind.DIVERGED: 3}
 """Each kind has its own limit, so that the tails of ordinary elections do not push a history out."""
 
 

@@ -10,8 +10,10 @@ import ipaddress
 import re
 from dataclasses import dataclass
 from functools import lru_cache
+from operator import mul
 from typing import TYPE_CHECKING, Annotated, Final
 
+from corral.jute.checksums import crc32
 from corral.jute.errors import InvalidAclError, KeeperError, MarshallingError, NoAuthError
 from corral.jute.ops import Permission
 from corral.jute.primitives import Reader, encode_text, write_int
@@ -114,6 +116,8 @@ class AclTable:
         self._encoded: dict[int, bytes] = {}
         self._entries: dict[int, tuple[Acl, ...]] = {OPEN_ACL_ID: OPEN_ACL}
         self._uses: dict[int, int] = {}
+        self._checksums: dict[int, int] = {}
+        """It has the keys of ``_uses``, in the same order."""
         self._last_id = 0
 
     def __len__(self) -> int:
@@ -142,6 +146,8 @@ class AclTable:
         self._encoded[acl_id] = encoded
         self._entries[acl_id] = freeze_acl(decode_acl(Reader(encoded)))
         self._uses[acl_id] = 0
+        # In a snapshot of Apache's server, the open ACL can have a number too.
+        self._checksums[acl_id] = 0 if encoded == OPEN_ACL_BYTES else crc32(encoded)
 
     def add_use(self, acl_id: int) -> None:
         if acl_id in self._uses:
@@ -167,6 +173,11 @@ class AclTable:
             del self._ids[encoded]
         del self._entries[acl_id]
         del self._uses[acl_id]
+        del self._checksums[acl_id]
+
+    def checksum(self) -> int:
+        """A sum over the ACLs of all znodes. It does not depend on their numbers, which differ between servers."""
+        return sum(map(mul, self._checksums.values(), self._uses.values()))
 
     def entries(self, acl_id: int) -> tuple[Acl, ...]:
         """The ACL of that number. An unknown number (a damaged snapshot) grants nothing to anyone but super."""

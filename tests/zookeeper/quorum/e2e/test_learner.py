@@ -18,7 +18,8 @@ import pytest
 from corral.jute.ops import OpCode
 from corral.jute.records import Acl, CreateSessionTxn, CreateTxn, Id, SetDataTxn, TxnDigest
 from corral.system.disk.filesystem import REAL, FileSystem
-from corral.zookeeper.quorum import forwarded_writes
+from corral.system.metrics.exposition import Sample
+from corral.system.quorum_view import Content
 from corral.zookeeper.quorum import learner as learning
 from corral.zookeeper.quorum.election.vote import Role
 from corral.zookeeper.quorum.ensemble import Ensemble
@@ -535,22 +536,17 @@ def test_what_waits_for_a_disk_that_is_stuck_is_bounded(
         disk.let.set()
 
 
-def test_data_of_another_ensemble_are_noticed_by_their_digest(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
-) -> None:
+def test_a_digest_that_differs_under_a_leader_without_proofs_is_reported(tmp_path: Path) -> None:
     """Its zxids happen to fit, so the leader sends no more than what comes next."""
-    monkeypatch.setattr(forwarded_writes, "STRANGE_MAX", 3)
 
     async def script(leader: ScriptedLeader) -> None:
         await leader.bring_into_step(creations(1, 2))
-        for counter in range(3, 7):
-            number, entry = creation(counter)
-            sent = (number, entry + TxnDigest(2, 12345).to_bytes())
-            leader.stream.write(pack(PROPOSAL, *sent) + pack(COMMIT, number))
-            assert await leader.hear(PacketType.ACK) == number
-        while "digest differs from the leader's after 3 transactions" not in caplog.text:
-            await asyncio.sleep(0.001)
-        assert caplog.text.count("the data may be another ensemble's") == 1
+        assert leader.peer.report().content is Content.UNPROVEN
+        number, entry = creation(3)
+        await leader.commit([(number, entry + TxnDigest(2, 12345).to_bytes())])
+        metrics = {each.name: each.samples for each in leader.peer.report().health().metrics()}
+        assert metrics["corral_quorum_member_differs"] == [Sample(1)]
+        assert leader.peer.words.is_serving
 
     play(tmp_path, script)
 

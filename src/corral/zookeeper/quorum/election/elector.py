@@ -15,11 +15,12 @@ from corral.system.host import Machine
 from corral.zookeeper.quorum.contact_probes import Probe, ProbeResponse, decode_probe
 from corral.zookeeper.quorum.election.algorithm import Elected, Election, Send, SupportLost
 from corral.zookeeper.quorum.election.links import ElectionLinks
-from corral.zookeeper.quorum.election.vote import Role, Standing, Vote, decode_notification
+from corral.zookeeper.quorum.election.vote import Notification, Role, Standing, Vote, decode_notification
 from corral.zookeeper.quorum.ensemble import parse_ensemble
 from corral.zookeeper.quorum.member_security import MemberSecurity
 from corral.zookeeper.server.config import QuorumConfig
 from corral.zookeeper.server.config.security import QuorumTlsConfig
+from corral.zookeeper.storage.epochs import EPOCH_JUMP
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -262,12 +263,24 @@ class Elector:
             return
         if notification.config and self.election.committed.has_unnamed_members:
             self._learn_addresses(sender, notification.config)
+        if self.election.role is Role.LOOKING and notification.role is Role.LEADING:
+            self._yield_to_survivor(sender, notification)
         if self._files is not None and self.election.role is Role.LOOKING:
             if notification.config:
                 self._take_over(sender, notification.config)
             if notification.pending and sender in self.election.voters:
                 self._learn_of(sender, notification.pending)
         self._do(self.election.receive(sender, notification, self._loop.time()))
+
+    def _yield_to_survivor(self, sender: int, notification: Notification) -> None:
+        """Form no second ensemble with old data, if a voter has gone on far ahead without this server."""
+        roll_call = self.election.roll_call
+        is_far_ahead = notification.vote.epoch - roll_call.history[0] > EPOCH_JUMP // 2
+        if is_far_ahead and sender in self.election.voters and roll_call.standing is not Standing.INCOMPLETE:
+            theirs = self._parse(sender, notification.config)
+            if theirs is not None and self.me not in theirs.members:
+                log.error("server %d has gone on without this server, which waits until it is a member again", sender)
+                roll_call.standing = Standing.INCOMPLETE
 
     def _parse(self, sender: int, config: str) -> Ensemble | None:
         try:

@@ -6,12 +6,15 @@ import logging
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
+from corral.system.quorum_view import Content
+from corral.zookeeper.quorum.capabilities import Capability
 from corral.zookeeper.quorum.packets import PacketType, pack
 
 if TYPE_CHECKING:
     from corral.zookeeper.quorum.leader.observer_stats import ObserverStats
     from corral.zookeeper.quorum.packet_stream import PacketStream
     from corral.zookeeper.quorum.packets import LearnerInfo
+    from corral.zookeeper.quorum.proof import Claim
 
 _UNSENT_MAX_BYTES: Final = 64 << 20
 """A synchronised learner that leaves more unread is dropped. It can synchronise again."""
@@ -32,6 +35,10 @@ class Learner:
         self.is_synced = False
         self.wants_snapshot = False
         self.wants_difference = False
+        self.proves = Capability.PROOFS in info.capabilities
+        self.claim: Claim | None = None
+        self.content = None if self.proves else Content.UNPROVEN
+        """What comparing its tree has shown; None before its first response."""
         self.heard_at_tick = 0
         self.responded_at = 0.0
         """The event loop's time when it synced, or last answered a PING."""

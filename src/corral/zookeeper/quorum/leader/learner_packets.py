@@ -24,6 +24,7 @@ from corral.zookeeper.quorum.packets import (
 
 if TYPE_CHECKING:
     from corral.zookeeper.quorum.leader.broadcast import Broadcast
+    from corral.zookeeper.quorum.leader.comparison import Comparison
     from corral.zookeeper.quorum.leader.handover import Handover
     from corral.zookeeper.quorum.leader.learner_link import Learner
     from corral.zookeeper.quorum.leader.liveness import Liveness
@@ -41,6 +42,7 @@ class LearnerPackets:
     broadcast: Broadcast
     liveness: Liveness
     handover: Handover
+    comparison: Comparison
 
     def take(self, learner: Learner, packets: list[RawPacket]) -> None:
         """Handle all packets of one wake-up. Raises JuteError."""
@@ -92,6 +94,8 @@ class LearnerPackets:
                 confirmation.ask(partial(learner.confirm, packet.zxid))
             case PacketType.HAND_OVER:
                 server.hand_over(packet.zxid)
+            case PacketType.FINGERPRINT:
+                self.comparison.take(learner, packet)
             case _:
                 raise JuteError(f"{learner!r} sends {packet!r}")
 

@@ -6,6 +6,8 @@ from bisect import bisect_left
 from enum import Enum
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from corral.zookeeper.quorum.proof import Ancestry
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
@@ -67,6 +69,21 @@ def plan_sync(
             if joined is not None:
                 return _replay(peer_zxid, newest, joined) or SyncPlan(Way.SNAP, last_zxid)
     return SyncPlan(Way.SNAP, last_zxid)
+
+
+def demand_proof(plan: SyncPlan, ancestry: Ancestry, peer_zxid: int, last_zxid: int) -> tuple[SyncPlan, int | None]:
+    """Send the whole tree instead, unless the learner has proved its history.
+
+    Returns the plan, and up to which zxid the learner's history may be the leader's; None if it is another one.
+    """
+    common = plan.zxid if plan.way is Way.TRUNC else last_zxid
+    # If nothing is to be changed, the comparison of the trees that follows is the proof.
+    is_idle = plan.way is Way.DIFF and not plan.transactions
+    if ancestry is Ancestry.SAME or (ancestry is Ancestry.UNKNOWN and is_idle):
+        return plan, common
+    # Every standalone server writes in epoch 0, so no lineage vouches for that.
+    is_other = ancestry is Ancestry.OTHER or (peer_zxid >> _EPOCH_SHIFT == 0)
+    return SyncPlan(Way.SNAP, last_zxid), None if is_other else common
 
 
 def _join(logged: Sequence[tuple[int, bytes]], recent: Sequence[tuple[int, bytes]]) -> list[tuple[int, bytes]] | None:

@@ -18,6 +18,7 @@ from corral.system.errors import StorageError
 from corral.system.net.listeners import close_listeners
 from corral.zookeeper.quorum.election.vote import Standing, Vote
 from corral.zookeeper.quorum.leader.broadcast import Broadcast
+from corral.zookeeper.quorum.leader.comparison import Comparison
 from corral.zookeeper.quorum.leader.confirmation import Confirmation
 from corral.zookeeper.quorum.leader.handover import Handover
 from corral.zookeeper.quorum.leader.learner_link import Learner
@@ -27,7 +28,7 @@ from corral.zookeeper.quorum.leader.observer_stats import ObserverStats
 from corral.zookeeper.quorum.leader.quorum_counts import Acknowledgements, EpochChoice, is_quorum
 from corral.zookeeper.quorum.leader.reconfiguration import next_ensemble
 from corral.zookeeper.quorum.leader.server import LeaderServer
-from corral.zookeeper.quorum.leader.sync_plan import Way, plan_sync
+from corral.zookeeper.quorum.leader.sync_plan import Way, demand_proof, plan_sync
 from corral.zookeeper.quorum.leader.sync_throttle import Syncs
 from corral.zookeeper.quorum.member_report import Progress, encode_progress
 from corral.zookeeper.quorum.monitoring import LearnerCounts
@@ -46,6 +47,7 @@ from corral.zookeeper.quorum.packets import (
     pack_transactions,
     packet_max_bytes,
 )
+from corral.zookeeper.quorum.proof import Ancestry, encode_common, split_claim
 from corral.zookeeper.quorum.snapshot_stream import encode_stream
 from corral.zookeeper.storage.epochs import EPOCH_MAX
 from corral.zookeeper.storage.snapshot import SnapshotEncoder
@@ -56,6 +58,7 @@ if TYPE_CHECKING:
 
     from corral.jute.records import ReconfigRequest
     from corral.system.net.listeners import Listener
+    from corral.system.quorum_view import Content
     from corral.zookeeper.quorum.election.elector import Elector
     from corral.zookeeper.quorum.ensemble import Ensemble
     from corral.zookeeper.quorum.history import EpochOnDisk, History
@@ -111,6 +114,7 @@ class Leader:
         self._handing_over: asyncio.Task[None] | None = None
         self._liveness = Liveness(sync_limit)
         self.syncs = Syncs(config.quorum.snapshot_syncs_max, config.quorum.difference_syncs_max, history.database.stats)
+        self._comparison = Comparison(me, self.learners, self._ensembles, history.fingerprint, self.hand_over)
         self._tasks: set[asyncio.Task[Any]] = set()
         self._strangers: dict[PacketStream, None] = {}
         """Connections that have not sent their first packet yet, the oldest first."""
@@ -247,7 +251,7 @@ class Leader:
         server.hand_over = self.hand_over
         await server.begin_term(self.epoch, self.history)
         self.handover = Handover(server, self.learners, election, self._give_up)
-        self._packets = LearnerPackets(server, broadcast, self._liveness, self.handover)
+        self._packets = LearnerPackets(server, broadcast, self._liveness, self.handover, self._comparison)
         server.leading.progressed = self.handover.progressed
         server.leading.exhausted = self._exhausted
         self.server = server
@@ -346,6 +350,7 @@ class Leader:
                     return self._over.result()
                 self._share_progress()
             self._liveness.tick += 1
+            self._comparison.begin_round()
             assert self._broadcast is not None
             for learner, reason in self._liveness.find_unfit(
                 self.learners.values(), self._broadcast.last_proposed
@@ -364,6 +369,10 @@ class Leader:
         followers = [each for each in self.learners.values() if each.is_synced and not each.is_observer]
         rows = [Progress(each.sid, max(0, end - each.acknowledged), now - each.responded_at) for each in followers]
         return [Progress(self.me, 0, 0.0), *rows]
+
+    def contents(self) -> dict[int, Content]:
+        """What comparing their trees has shown of the members."""
+        return self._comparison.contents
 
     def _share_progress(self) -> None:
         if self.server is not None and not self._over.done():
@@ -476,12 +485,16 @@ class Leader:
         self._context.capabilities.note(learner.sid, info.capabilities)
         peer_zxid = await self._agree_on_epoch(learner, first.zxid >> 32, votes=votes)
         epoch = self.epoch
-        sending, pieces = self._synchronise(learner, peer_zxid, await self._read_log(learner, peer_zxid))
+        ancestry = await self._check_claim(learner)
+        sending, pieces = self._synchronise(learner, peer_zxid, ancestry, await self._read_log(learner, peer_zxid))
+        fingerprint = self.history.fingerprint()._replace(zxid=self._lineage.last_transaction(self.history.last_zxid))
         with sending:
             # This takes the first piece of a tree before the tree can change.
             for piece in pieces:
                 stream.write(piece)
                 await stream.drain()
+            if learner.proves:
+                stream.write(pack(PacketType.FINGERPRINT, 0, fingerprint.encode()))
             stream.write(pack(PacketType.NEW_LEADER, epoch << 32, self._told_ensemble.to_text().encode()))
             learner.release()
             self._history_sent.set()
@@ -497,6 +510,7 @@ class Leader:
         self._announce_capabilities()
         learner.send(pack(PacketType.UP_TO_DATE, -1))
         self._share_progress()
+        self._comparison.begin_round()
         return learner
 
     async def _agree_on_epoch(self, learner: Learner, accepted_epoch: int, *, votes: bool) -> int:
@@ -514,14 +528,17 @@ class Leader:
             self._broadcast.confirmation.ask(confirmed.set)
             await confirmed.wait()
         lineage = None if info.current_epoch is None else self._lineage
-        stream.write(pack(PacketType.LEADER_INFO, epoch << 32, encode_leader_info(lineage)))
+        stream.write(pack(PacketType.LEADER_INFO, epoch << 32, encode_leader_info(lineage, with_proof=learner.proves)))
         self._epoch_sent.set()
         promised = await stream.read()
         if promised.type != PacketType.ACK_EPOCH or promised.data is None or len(promised.data) < 4:
             raise JuteError(f"{learner!r} answers {promised!r} to the epoch")
         current_epoch = int.from_bytes(promised.data[:4], "big", signed=True)
-        learner.wants_snapshot = promised.data[4:] == WANTS_SNAPSHOT
-        learner.wants_difference = promised.data[4:] == WANTS_DIFFERENCE
+        wish = promised.data[4:]
+        if learner.proves:
+            wish, learner.claim = split_claim(wish)
+        learner.wants_snapshot = wish == WANTS_SNAPSHOT
+        learner.wants_difference = wish == WANTS_DIFFERENCE
         # Once a quorum has promised, whatever a learner has beyond the leader was never committed. It is cut off.
         is_ahead = current_epoch != -1 and (current_epoch, promised.zxid) > self._state
         if is_ahead and not self._promises.enough.done():
@@ -548,6 +565,17 @@ class Leader:
                 raise JuteError(f"{packet!r} instead of the acknowledgement of NEWLEADER {new_leader_zxid:#x}")
             last = packet.zxid
 
+    async def _check_claim(self, learner: Learner) -> Ancestry | None:
+        """Whether a learner has this leader's history; None if it cannot prove that."""
+        claim, broadcast = learner.claim, self._broadcast
+        if claim is None:
+            return None
+        if claim.zxid > max(self.history.last_zxid, self.epoch << 32):
+            # Only this leader may have written that transaction, and it has not committed it yet.
+            proposed = None if broadcast is None else dict(broadcast.under_way).get(claim.zxid)
+            return Ancestry.OTHER if proposed is None else claim.check(proposed)
+        return claim.check(await self.history.find(claim.zxid))
+
     async def _read_log(self, learner: Learner, peer_zxid: int) -> list[tuple[int, bytes]] | None:
         """Read from the log what the learner lacks and memory does not have."""
         history = self.history
@@ -556,7 +584,7 @@ class Leader:
         return await history.read_log(peer_zxid, spares_snapshot=learner.wants_difference) if is_asked else None
 
     def _synchronise(
-        self, learner: Learner, peer_zxid: int, logged: list[tuple[int, bytes]] | None
+        self, learner: Learner, peer_zxid: int, ancestry: Ancestry | None, logged: list[tuple[int, bytes]] | None
     ) -> tuple[AbstractContextManager[None], Iterator[bytes]]:
         """Decide how to synchronise a learner, and forward to it everything that is proposed from now on.
 
@@ -573,13 +601,16 @@ class Leader:
             lambda _zxid: history.read_on(logged),
             forces_snapshots=forced,
         )
+        common: int | None = None
+        if ancestry is not None:
+            plan, common = demand_proof(plan, ancestry, peer_zxid, history.last_zxid)
         sending = self.syncs.begin(is_snapshot=plan.way is Way.SNAP, is_observer=learner.is_observer)
         log.info(
             "%r, at zxid %#x, gets %s and %d transactions", learner, peer_zxid, plan.way.name, len(plan.transactions)
         )
         history.database.stats.count("snap_count" if plan.way is Way.SNAP else "diff_count")
         kind = {Way.DIFF: PacketType.DIFF, Way.TRUNC: PacketType.TRUNC, Way.SNAP: PacketType.SNAP}[plan.way]
-        learner.stream.write(pack(kind, plan.zxid))
+        learner.stream.write(pack(kind, plan.zxid, encode_common(common) if learner.proves else None))
         older = self.learners.get(learner.sid)
         if older is not None:
             older.stream.abort()

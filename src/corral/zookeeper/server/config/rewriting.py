@@ -14,6 +14,7 @@ from corral.system.settings.sources import PREFIX
 from corral.system.settings.text_files import text_bytes
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from pathlib import Path
 
     from corral.zookeeper.server.config.membership import ClientAddress
@@ -54,17 +55,28 @@ def pointed_at(content: bytes, dynamic: Path, *, drop_client_port: bool, client:
         drop_client_port: whether a server line has the client port now.
         client: the client address, if no other line has it any more.
     """
-    kept = [source for key, source in _keyed_lines(content) if key is None or not _is_replaced(key, drop_client_port)]
-    text = "".join(kept)
+    text = _without(content, lambda key: _is_replaced(key, drop_client_port))
+    if client is not None:
+        text += f"clientPort={client.port}\n"
+        text += f"clientPortAddress={client.host}\n" if client.host is not None else ""
+    return f"{text}{_POINTER}={escaped(str(dynamic))}\n".encode("latin-1")
+
+
+def with_only_member(content: bytes, line: str) -> bytes:
+    """Replace the lines about members in a static file by one server line, whose server stays a member."""
+    text = _without(content, lambda key: key == "standaloneEnabled" or _is_replaced(key, drop_client_port=False))
+    return f"{text}standaloneEnabled=false\n{escaped(line)}\n".encode("latin-1")
+
+
+def _without(content: bytes, is_removed: Callable[[str], bool]) -> str:
+    """The text of a static file without some keys, ready for further lines."""
+    text = "".join(source for key, source in _keyed_lines(content) if key is None or not is_removed(key))
     if text and not text.endswith(("\n", "\r")):
         text += "\n"
     if text.rstrip("\r\n").endswith("\\"):
         # Our line would continue the last one.
         text += "\n"
-    if client is not None:
-        text += f"clientPort={client.port}\n"
-        text += f"clientPortAddress={client.host}\n" if client.host is not None else ""
-    return f"{text}{_POINTER}={escaped(str(dynamic))}\n".encode("latin-1")
+    return text
 
 
 def escaped(value: str) -> str:

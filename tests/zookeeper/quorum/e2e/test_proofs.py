@@ -1,0 +1,284 @@
+"""Members prove their history and their tree to each other. Server 3 leads unless another has more data."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from corral.cli.main import corral
+from corral.jute.ops import OpCode
+from corral.jute.records import SetDataTxn
+from corral.ops.datadir.initialize import write_seed
+from corral.system.quorum_view import WITHDRAWN, Content
+from corral.testing import Server
+from corral.zookeeper.program import make_peer
+from corral.zookeeper.quorum.capabilities import Capability
+from corral.zookeeper.quorum.ensemble import Ensemble
+from corral.zookeeper.quorum.peer import Peer
+from corral.zookeeper.server.config import load
+from corral.zookeeper.server.config.membership import ClientAddress
+from corral.zookeeper.storage.backup import read_backup
+from corral.zookeeper.storage.epochs import EPOCH_JUMP
+from corral.zookeeper.storage.files import list_snapshots
+from corral.zookeeper.storage.set_aside import KEPT, Kind, list_set_aside
+from corral.zookeeper.tree.acl import encode_acl
+from corral.zookeeper.tree.datatree import DataTree
+from tests.support.quorum.members import Members, client, fill, members
+from tests.support.waiting import until
+from tests.support.zookeeper.trees import ANN, EXTENDED, facts
+
+pytestmark = pytest.mark.virtual_time
+
+
+async def put(address: str, *paths: str) -> None:
+    async with client(address) as zk:
+        for path in paths:
+            await zk.ensure(path)
+
+
+def set_aside(directory: Path, sid: int) -> bytes:
+    """The content of all files that a member has set aside."""
+    return b"".join(path.read_bytes() for path in (directory / str(sid) / "set-aside").glob("*/*"))
+
+
+def repairs(directory: Path) -> list[int]:
+    return [len(list_set_aside(directory / sid / "version-2", Kind.DIVERGED)) for sid in "123"]
+
+
+async def proven(them: Members) -> set[bytes]:
+    """Wait until every member knows that all have the same tree, check that, and return the paths."""
+    expected = [(sid, Content.PROVEN) for sid in sorted(them.peers)]
+    await until(lambda: all(peer.report().contents == expected for peer in them.peers.values()))
+    # Without a transaction in the epoch, the leader's zxid is ahead.
+    await put(them.hosts())
+    await them.trees()
+    first, *others = (facts(peer.history.tree) for peer in them.peers.values())
+    assert all(each == first for each in others)
+    return set((await them.trees())[0])
+
+
+async def leave_1_behind(them: Members, znodes: int = 5) -> None:
+    """Stop all, after servers 2 and 3 have got /ensemble."""
+    await them.start(1, 2, 3)
+    async with client(them.hosts(3)) as zk:
+        await fill(zk, "/app", znodes)
+    await them.trees()
+    await them.stop(1)
+    await put(them.hosts(3), "/ensemble")
+    await them.trees()
+    for peer in them.peers.values():
+        peer.crash()
+    for sid in (2, 3):
+        await them.peers.pop(sid).stopped.wait()
+
+
+@pytest.mark.parametrize("way", ["50", "-1"], ids=["log", "tree"])
+@pytest.mark.parametrize("writes", [0, 1, 6], ids=["fewer", "as many", "more"])
+@pytest.mark.parametrize("continues_epoch", [False, True], ids=["now", "as Apache"])
+async def test_after_a_member_has_run_standalone_one_history_wins_and_the_other_is_set_aside(
+    tmp_path: Path, way: str, writes: int, continues_epoch: bool
+) -> None:
+    async with members(tmp_path, snapshotSizeFactor=way) as them:
+        await leave_1_behind(them)
+        epoch_files = {path: path.read_bytes() for path in (tmp_path / "1" / "version-2").glob("*Epoch")}
+        for path in epoch_files if continues_epoch else ():
+            path.unlink()
+        with Server(data_dir=tmp_path / "1") as server:
+            await put(server.address, *(f"/alone-{number}" for number in range(writes)))
+        for path in epoch_files if continues_epoch else ():
+            path.write_bytes(epoch_files[path])
+        await them.start(1, 2, 3)
+        paths = await proven(them)
+    if continues_epoch and writes < 6:
+        assert b"/ensemble" in paths
+        assert (b"/alone-0" in set_aside(tmp_path, 1)) == bool(writes)
+        assert b"/alone-0" not in paths
+    else:
+        assert b"/ensemble" not in paths
+        assert len([path for path in paths if path.startswith(b"/alone")]) == writes
+        assert all(b"/ensemble" in set_aside(tmp_path, sid) for sid in (2, 3))
+
+
+async def test_a_member_that_ran_standalone_without_a_write_does_not_win(tmp_path: Path) -> None:
+    async with members(tmp_path) as them:
+        await leave_1_behind(them)
+        with Server(data_dir=tmp_path / "1"):
+            pass
+        await them.start(1, 2, 3)
+        assert b"/ensemble" in await proven(them)
+    assert not any(set_aside(tmp_path, sid) for sid in (1, 2, 3))
+
+
+async def test_a_standalone_server_jumps_once(tmp_path: Path) -> None:
+    async with members(tmp_path) as them:
+        await leave_1_behind(them)
+    for path in ("/first", "/second"):
+        with Server(data_dir=tmp_path / "1") as server:
+            async with client(server.address) as zk:
+                assert (await zk.create(path)).stat.czxid >> 32 == 1 + EPOCH_JUMP
+
+
+@pytest.mark.parametrize("writes", [1, 3])
+async def test_two_standalone_servers_become_members(tmp_path: Path, writes: int) -> None:
+    for sid, paths in (("1", ["/one"]), ("2", [f"/two-{number}" for number in range(writes)])):
+        with Server(data_dir=tmp_path / sid) as server:
+            await put(server.address, *paths)
+    async with members(tmp_path) as them:
+        await them.start(1, 2, 3)
+        assert {b"/one", b"/two-0"} & await proven(them) == {b"/two-0"}
+    assert b"/one" in set_aside(tmp_path, 1)
+
+
+async def test_new_members_wait_for_the_standalone_server_that_they_join(tmp_path: Path) -> None:
+    async with members(tmp_path) as them:
+        with Server(data_dir=tmp_path / "1") as server:
+            await put(server.address, "/single")
+            lines = dict(them.ensemble.members)
+            lines[1] = lines[1]._replace(client=ClientAddress(None, server.port))
+            them.ensemble = Ensemble(lines)
+            await them.start(2, 3)
+        await asyncio.sleep(5)
+        assert them.peers[2].waiting.startswith("Waiting for server 1")
+        await them.start(1)
+        assert b"/single" in await proven(them)
+    assert not set_aside(tmp_path, 1)
+
+
+def other_data(tree: DataTree) -> None:
+    reached = tree.last_zxid
+    tree.apply(OpCode.SET_DATA, reached, 0, 0, SetDataTxn(b"/app", b"wrong", 0).to_bytes())
+
+
+def other_acl(tree: DataTree) -> None:
+    tree.nodes[b"/app"].acl = tree.acls.intern(encode_acl([ANN]))
+
+
+def other_session(tree: DataTree) -> None:
+    tree.sessions[7] = 1 << 30
+
+
+@pytest.mark.parametrize("sid", [1, 3], ids=["follower", "leader"])
+@pytest.mark.parametrize("spoil", [other_data, other_acl, other_session])
+async def test_a_tree_that_differs_from_a_quorums_is_set_aside_and_replaced(
+    tmp_path: Path, sid: int, spoil: Callable[[DataTree], None]
+) -> None:
+    async with members(tmp_path) as them:
+        await them.start(1, 2, 3)
+        await put(them.hosts(), "/app")
+        await proven(them)
+        assert await them.leader() == 3
+        right = facts(them.peers[2].history.tree)
+        tree = them.peers[sid].history.tree
+        spoil(tree)
+        tree.recompute_digest()
+        await until(lambda: any(repairs(tmp_path)))
+        await proven(them)
+        assert facts(them.peers[sid].history.tree) | {"zxid": 0} == right | {"zxid": 0}
+        await put(them.hosts(sid), "/again")
+    assert repairs(tmp_path) == [int(each == sid) for each in (1, 2, 3)]
+
+
+def is_withdrawn(peer: Peer) -> bool:
+    return WITHDRAWN in peer.client_port.words.answer(b"srvr", b"") and peer.client_port.server is None
+
+
+async def test_one_against_one_decides_nothing_until_the_third_returns(tmp_path: Path) -> None:
+    async with members(tmp_path) as them:
+        await them.start(1, 2, 3)
+        await put(them.hosts(), "/app")
+        await proven(them)
+        await them.stop(1)
+        other_acl(them.peers[3].history.tree)
+        await until(lambda: is_withdrawn(them.peers[2]))
+        await put(them.hosts(), "/goes-on")
+        await asyncio.sleep(5)
+        assert str(them.peers[3].report().view()).endswith("; unproven: 3; differs: 2")
+        assert repairs(tmp_path) == [0, 0, 0]
+        await them.start(1)
+        await until(lambda: any(repairs(tmp_path)))
+        assert b"/goes-on" in await proven(them)
+        await put(them.hosts(), "/app/open-again")
+    assert repairs(tmp_path) == [0, 0, 1]
+
+
+async def test_repairs_that_do_not_last_end_until_the_operator_deletes_the_copies(tmp_path: Path) -> None:
+    async with members(tmp_path) as them:
+        await them.start(1, 2, 3)
+        for _ in range(KEPT[Kind.DIVERGED] + 2):
+            other_session(them.peers[1].history.tree)
+            await asyncio.sleep(3)
+        assert repairs(tmp_path) == [KEPT[Kind.DIVERGED], 0, 0]
+        assert is_withdrawn(them.peers[1])
+        shutil.rmtree(tmp_path / "1" / "set-aside")
+        await proven(them)
+
+
+@pytest.mark.parametrize("old", [1, 3], ids=["follower", "leader"])
+async def test_a_member_without_proofs_joins_and_is_called_unproven(tmp_path: Path, old: int) -> None:
+    async with members(tmp_path, **{"digest.enabled": "true" if old == 1 else "false"}) as them:
+        await them.launch(old)
+        if old == 1:
+            them.peers[old].capabilities.own &= ~Capability.PROOFS
+        them.settings = {}
+        await them.launch(*{1, 2, 3} - {old})
+        await put(them.hosts(), "/app")
+        await asyncio.sleep(1)
+        assert str(them.peers[2].report().view()).endswith("; unproven: 1" if old == 1 else "; unproven: 1, 2, 3")
+        assert repairs(tmp_path) == [0, 0, 0]
+
+
+async def test_a_restore_wins_against_a_member_that_has_kept_its_data(tmp_path: Path) -> None:
+    async with members(tmp_path) as them:
+        await leave_1_behind(them)
+        await them.start(1)
+        await them.stop(1)
+        backup = shutil.copy(list_snapshots(tmp_path / "1" / "version-2")[-1].path, tmp_path)
+        for sid in "12":
+            shutil.rmtree(tmp_path / sid)
+            (tmp_path / sid / "version-2").mkdir(parents=True)
+            write_seed(tmp_path / sid / "version-2", read_backup(Path(backup), EXTENDED).tree)
+        await them.start(1, 2, 3)
+        assert {b"/app", b"/ensemble"} & await proven(them) == {b"/app"}
+    assert [b"/ensemble" in set_aside(tmp_path, 3), set_aside(tmp_path, 1), set_aside(tmp_path, 2)] == [True, b"", b""]
+
+
+@pytest.mark.parametrize("reconfigures", ["false", "true"])
+async def test_a_survivor_continues_alone_and_the_others_return(tmp_path: Path, reconfigures: str) -> None:
+    configuration = tmp_path / "zoo.cfg"
+    command = ["ensemble", "continue-alone", str(configuration)]
+    async with members(tmp_path, reconfigEnabled=reconfigures) as them:
+        lines = them.ensemble.to_text().splitlines()[:-1]
+        lines += [f"dataDir={tmp_path / '1'}", f"clientPort={them.ports[1]}", "clientPortAddress=127.0.0.1"]
+        lines += ["tickTime=100", "initLimit=300", "syncLimit=300", "admin.enableServer=false"]
+        configuration.write_text("\n".join([*lines, f"reconfigEnabled={reconfigures}"]))
+        (tmp_path / "1").mkdir()
+        (tmp_path / "1" / "myid").write_text("1")
+        assert "has no data" in CliRunner().invoke(corral, command).output
+        await leave_1_behind(them)
+        result = CliRunner().invoke(corral, command)
+        assert f"from epoch {EPOCH_JUMP + 2} on" in result.output
+
+        async def start_survivor() -> None:
+            them.peers[1] = make_peer(load(configuration, environment={}))
+            await them.peers[1].start()
+
+        await start_survivor()
+        await put(them.hosts(1), "/alone")
+        assert "in use by another server" in CliRunner().invoke(corral, command).output
+
+        await them.start(2, 3)
+        await asyncio.sleep(5)
+        assert [them.peers[sid].leader in (None, 1) for sid in (2, 3)] == [True, True]
+
+        await them.stop(1, 2, 3)
+        shutil.copy(tmp_path / "zoo.cfg.ensemble", configuration)
+        await them.start(2, 3)
+        await asyncio.sleep(5)
+        await start_survivor()
+        assert {b"/alone", b"/ensemble"} & await proven(them) == {b"/alone"}
+    assert all(b"/ensemble" in set_aside(tmp_path, sid) for sid in (2, 3))

@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import corral
 from corral.client.results import Stat
 from corral.client.watches import EventKind
+from corral.jute.paths import CONFIG
 from corral.simulation.zookeeper.invariants import Invariant
 from corral.simulation.zookeeper.model import RESERVED
 from corral.simulation.zookeeper.workload import MEMBERS
 from corral.zookeeper.tree.znode import STAT, STAT_SIZE
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable, Iterator, Mapping
 
     from corral.simulation.zookeeper.invariants import Broke
     from corral.simulation.zookeeper.member import Member
     from corral.simulation.zookeeper.model import Model, State
     from corral.simulation.zookeeper.workload import Read, Testimony, Write
+    from corral.zookeeper.tree.datatree import DataTree
+
+_END: Final = 1 << 63
+"""Later than every zxid."""
 
 
 def check_history(model: Model, testimony: Testimony, broke: Broke) -> None:
@@ -161,24 +166,43 @@ def _check_ephemerals(model: Model) -> Iterator[str]:
             yield f"{each.path} is deleted with {each.zxid:#x}, which ends no session"
 
 
+def content_of(member: Member) -> dict[bytes, object]:
+    """A running member's znodes with their ACLs, and its sessions."""
+    assert member.peer is not None
+    tree = member.peer.history.tree
+    # Each member writes the znode with the configuration itself.
+    znodes = {path: (node.refreshed(), tree.acls.entries(node.acl)) for path, node in tree.walk() if path != CONFIG}
+    return {**znodes, b"the sessions": dict(tree.sessions)}
+
+
+def differences(one: Mapping[bytes, object], other: Mapping[bytes, object]) -> list[bytes]:
+    """The keys whose values differ."""
+    return sorted(path for path in one.keys() | other.keys() if one.get(path) != other.get(path))
+
+
+def differences_from_model(tree: DataTree, model: Model, zxid: int) -> list[str]:
+    """The paths at which a tree is not what the history leads to at ``zxid``."""
+    expected = {path: state for path, past in model.pasts.items() if (state := past.at(zxid)).stat is not None}
+    held = {path.decode() or "/": node.refreshed() for path, node in tree.walk()}
+    paths = [path for path in held.keys() | expected.keys() if not path.startswith(RESERVED)]
+    return sorted(path for path in paths if not _agrees(held.get(path), expected.get(path)))
+
+
 def check_replicas(members: Iterable[Member], model: Model, broke: Broke) -> None:
     """All members hold the same data, and it is what the history leads to."""
-    expected = {path: past.now for path, past in model.pasts.items() if past.now.stat is not None}
-    first: tuple[Member, dict[str, bytes], dict[int, int]] | None = None
+    first: tuple[Member, dict[bytes, object]] | None = None
     for member in members:
         assert member.peer is not None
         tree = member.peer.history.tree
-        held = {path.decode() or "/": node.refreshed() for path, node in tree.walk()}
-        first = first or (member, held, tree.sessions)
-        differing = [path for path in held.keys() | first[1].keys() if held.get(path) != first[1].get(path)]
-        if differing or tree.sessions != first[2]:
-            broke(Invariant.REPLICAS, f"{member!r} and {first[0]!r} differ in {sorted(differing)[:3]}")
+        held = content_of(member) | {CONFIG: tree.nodes[CONFIG].refreshed()}
+        first = first or (member, held)
+        if differing := differences(held, first[1]):
+            broke(Invariant.REPLICAS, f"{member!r} and {first[0]!r} differ in {differing[:3]}")
         if not model.is_whole:
             continue
-        own = {path: body for path, body in held.items() if not path.startswith(RESERVED)}
-        wrong = [path for path in own.keys() | expected.keys() if not _agrees(own.get(path), expected.get(path))]
+        wrong = differences_from_model(tree, model, _END)
         if wrong or tree.sessions != model.sessions:
-            broke(Invariant.REPLICAS, f"{member!r} holds what the history does not lead to: {sorted(wrong)[:3]}")
+            broke(Invariant.REPLICAS, f"{member!r} holds what the history does not lead to: {wrong[:3]}")
         kept = {session: {path.decode() for path in paths} for session, paths in tree.ephemerals.items() if paths}
         if kept != {session: set(paths) for session, paths in model.ephemerals.items() if paths}:
             broke(Invariant.REPLICAS, f"{member!r} counts other ephemeral znodes than there are: {kept}")

@@ -10,6 +10,7 @@ from corral.jute.checksums import adler32
 from corral.simulation.world.computer import Computer
 from corral.system.errors import StorageError
 from corral.zookeeper.quorum.peer import Peer
+from corral.zookeeper.server.server import Server
 from corral.zookeeper.storage.files import (
     ACCEPTED_EPOCH,
     CURRENT_EPOCH,
@@ -23,7 +24,7 @@ from corral.zookeeper.storage.txnlog.format import FRAME, FRAME_AND_ZXID, HEADER
 _LAST: Final = 1 << 63
 
 
-class MemberComputer(Computer[Peer]):
+class MemberComputer(Computer[Peer | Server]):
     """A computer with the two ``version-2`` directories of a member."""
 
     snapshots: Path
@@ -134,7 +135,7 @@ class History:
 
 def end_of_history(member: MemberComputer) -> int:
     """The last zxid that a running member has, committed or not."""
-    assert member.program is not None
+    assert isinstance(member.program, Peer)
     on_disk, recent = History(member).last_zxid(), member.program.history.recent
     # A damaged log seems to end early, but the member still knows what it has read before.
     return max(on_disk, recent[-1][0]) if member.is_spoiled and recent else on_disk

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from typing import Any
 
+    from corral.simulation.zookeeper.interventions import Interventions
     from corral.simulation.zookeeper.operations import Operator
 
 FILES: Final = ("acceptedEpoch", "currentEpoch", "snapshot", "log", "sync snapshot", "rename snapshot")
@@ -29,9 +30,10 @@ class EnsembleNemesis(Nemesis[Member]):
 
     files = FILES
 
-    def __init__(self, operator: Operator, **parts: Any) -> None:
+    def __init__(self, operator: Operator, interventions: Interventions, **parts: Any) -> None:
         """``parts`` are the arguments of the base class."""
         self._operator = operator
+        self._interventions = interventions
         super().__init__(**parts)
 
     def kinds(self) -> Mapping[str, tuple[Callable[[], object], int]]:
@@ -65,7 +67,12 @@ class EnsembleNemesis(Nemesis[Member]):
     def leaders(self) -> Sequence[Member]:
         return [each for each in self._computers if each.peer is not None and isinstance(each.peer.term, Leader)]
 
+    def start(self) -> None:
+        super().start()
+        self._interventions.start()
+
     def stop(self) -> None:
+        self._interventions.stop()
         self._operator.rest()
         super().stop()
 

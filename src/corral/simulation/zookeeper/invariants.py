@@ -75,6 +75,10 @@ class Invariant(StrEnum):
     DAMAGE = "Damage", "A member that has lost synced data notices it, unless its disk is an old copy."
     SET_ASIDE = "SetAside", "A member whose history loses against another one sets it aside."
     DIGEST = "Digest", "Trees after the same transaction have the same digest."
+    SAME_TREE = "SameTree", "Members that serve clients have the same znodes, ACLs and sessions at the same zxid."
+    BACKUP = "Backup", "Each snapshot file, without its logs, is the tree of one zxid."
+    GUARD = "Guard", "No member is kept from serving, or repaired, unless some tree differs."
+    REPAIR = "Repair", "A repair lasts: no member sets its tree aside again and again."
 
     # What the history is
 

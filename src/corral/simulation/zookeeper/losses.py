@@ -42,6 +42,11 @@ class Losses:
         if len(epochs) == 1 and not self._harmed:
             self.excuse = self._find_excuse()
 
+    def accept(self, member: Member) -> None:
+        """The operator lets a member vote that may have lost data."""
+        self._harmed.add(member)
+        self.excuse = self.excuse or "an accepted loss"
+
     def _note(self, member: Member, mishap: Mishap) -> None:
         if mishap.fate in LOSSES:
             self._harmed.add(member)

@@ -9,7 +9,10 @@ from corral.simulation.zookeeper.damage import draw_damage, draw_loss
 from corral.simulation.zookeeper.disk_history import History, MemberComputer
 from corral.simulation.zookeeper.invariants import Invariant
 from corral.zookeeper.quorum.election.vote import Standing
+from corral.zookeeper.quorum.learner import Learning
 from corral.zookeeper.quorum.peer import Peer
+from corral.zookeeper.server.server import Server
+from corral.zookeeper.server.snapshots import NODES_PER_PIECE
 from corral.zookeeper.storage.files import VERSION_DIRECTORY, list_logs
 
 if TYPE_CHECKING:
@@ -51,12 +54,17 @@ class Member(MemberComputer):
         *,
         init_limit: int,
         sync_limit: int,
+        nodes_per_piece: int = NODES_PER_PIECE,
     ) -> None:
         super().__init__(host, directory, chance, trace, broke, stepped, ended, data_directory=config.data_dir)
         self.sid = sid
         self.ensemble = ensemble
         """The members in its configuration file; what the member has written down since then counts more."""
         self._config = config
+        self._nodes_per_piece = nodes_per_piece
+        self.is_standalone = False
+        """Whether it starts without its server lines."""
+        self.disk_hangs_until = 0.0
         self._limits: dict[str, Any] = {"init_limit": init_limit, "sync_limit": sync_limit}
         self._durable_zxid = 0
         """The last zxid that it had served and had on its disk when it died."""
@@ -105,19 +113,38 @@ class Member(MemberComputer):
     def _note_mishap(self, _: Member, mishap: Mishap) -> None:
         if mishap.fate is Fate.OLD_COPY:
             self._durable_zxid = 0
-        if mishap.fate in (Fate.EMPTY, Fate.OLD_COPY) and self.sid in self._ensembles[0].members:
+        if (
+            mishap.fate in (Fate.EMPTY, Fate.OLD_COPY)
+            and self._ensembles[0].version
+            and self.sid in self._ensembles[0].members
+        ):
             # A real member has written the members into its configuration file, which is on another disk.
             self.ensemble = self._ensembles[0]
 
     @property
     def peer(self) -> Peer | None:
         """The member program, if it runs."""
-        return self.program
+        return self.program if isinstance(self.program, Peer) else None
 
-    def make_program(self, machine: Machine) -> Peer:
-        return Peer(self.sid, self.ensemble, self._config, machine=machine, **self._limits)
+    @property
+    def is_withdrawn(self) -> bool:
+        """Whether it follows a leader, but serves no clients because its tree differs."""
+        term = None if self.peer is None else self.peer.term
+        return isinstance(term, Learning) and term.is_withdrawn
 
-    def program_started(self, program: Peer) -> None:
+    def make_program(self, machine: Machine) -> Peer | Server:
+        # Unlike a member, a standalone server has nobody to replace a damaged file.
+        self.may_refuse = self.is_standalone
+        if self.is_standalone:
+            return Server(self._config, machine=machine)
+        peer = Peer(self.sid, self.ensemble, self._config, machine=machine, **self._limits)
+        peer.history.database.nodes_per_piece = self._nodes_per_piece
+        return peer
+
+    def program_started(self, program: Peer | Server) -> None:
+        if isinstance(program, Server):
+            self._durable_zxid = 0
+            return
         standing = program.history.integrity.standing
         self.trace.counts[f"starts {standing.name.lower()}"] += 1
         if standing is Standing.COMPLETE and program.history.last_zxid < self._durable_zxid:
@@ -128,8 +155,33 @@ class Member(MemberComputer):
             )
         self._durable_zxid = 0
 
-    def release_locks(self, program: Peer) -> None:
-        program.history.database.unlock()
+    def release_locks(self, program: Peer | Server) -> None:
+        (program if isinstance(program, Server) else program.history).database.unlock()
+
+    def draw_disk_delay(self) -> float:
+        return super().draw_disk_delay() + max(0.0, self.disk_hangs_until - self.host.network.timeline.now)
+
+    def sync_disks(self) -> None:
+        """Make all files durable while the program is down, so that an operator's command can work on them."""
+        for volume in self.volumes:
+            self.disk.replace(volume, self.disk.copy(volume))
+
+    def replace_file(self, path: Path, content: bytes | None) -> None:
+        """Give one file other content, or remove it, in a way that the program cannot tell from an old disk."""
+        with self._mishap(Fate.OLD_COPY, self.volumes):
+            if content is None:
+                path.unlink()
+            else:
+                path.write_bytes(content)
+
+    def put_back_old_file(self, path: Path) -> bool:
+        """Replace one file by an old copy. False if there is none."""
+        old = [(copy[path], damaged) for copies, damaged in self._copies for copy in copies.values() if path in copy]
+        if old:
+            content, damaged = self._chance.choice(old)
+            self._damaged += [path] * (path in damaged)
+            self.replace_file(path, content)
+        return bool(old)
 
     def draw_damage(self, volume: Path, chance: random.Random) -> Damage | None:
         return chance.choice((draw_damage, draw_loss))(volume / VERSION_DIRECTORY, self.disk.is_durable, chance)

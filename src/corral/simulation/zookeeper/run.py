@@ -8,13 +8,17 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from corral.simulation.world.outages import Outages
+from corral.simulation.world.disk import Fate
+from corral.simulation.world.outages import Outage, Outages
 from corral.simulation.world.simulation import Simulation as World
 from corral.simulation.world.simulation import watched_logs
 from corral.simulation.zookeeper.administrator import Administrator
-from corral.simulation.zookeeper.checkers import check_history, check_replicas
+from corral.simulation.zookeeper.backups import Backups
+from corral.simulation.zookeeper.checkers import check_history, check_replicas, content_of
+from corral.simulation.zookeeper.contents import Contents
 from corral.simulation.zookeeper.election_traffic import ElectionTraffic
 from corral.simulation.zookeeper.faults import EnsembleNemesis
+from corral.simulation.zookeeper.interventions import CORRUPTED, Interventions
 from corral.simulation.zookeeper.invariants import Invariant
 from corral.simulation.zookeeper.ledger import Ledger
 from corral.simulation.zookeeper.log_watches import ProtocolWatch, SyncWatch
@@ -29,6 +33,7 @@ from corral.simulation.zookeeper.workload import Testimony, Worker
 from corral.simulation.zookeeper.zab import Zab
 from corral.zookeeper.quorum.ensemble import parse_ensemble
 from corral.zookeeper.server.config import from_properties
+from corral.zookeeper.server.snapshots import NODES_PER_PIECE
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -41,6 +46,10 @@ _ALWAYS: Final = frozenset(
         Invariant.PROGRAM,
         Invariant.LIVENESS,
         Invariant.REPLICAS,
+        Invariant.SAME_TREE,
+        Invariant.BACKUP,
+        Invariant.GUARD,
+        Invariant.REPAIR,
         Invariant.DAMAGE,
         Invariant.SET_ASIDE,
         Invariant.MESSAGE_LEGAL,
@@ -74,6 +83,10 @@ class Scenario:
     """Whether ``dataLogDir`` is a disk of its own."""
     has_outage: bool = False
     """Whether all members die at once at some time, besides the drawn faults."""
+    interventions: tuple[str, ...] = ()
+    """What the operator does besides, see :mod:`corral.simulation.zookeeper.interventions`."""
+    nodes_per_piece: int = NODES_PER_PIECE
+    """The znodes that a snapshot takes at a time. With few, the tree changes in between."""
 
     @property
     def members(self) -> range:
@@ -140,6 +153,7 @@ class Simulation(World):
                 self._member_ended,
                 init_limit=20,
                 sync_limit=5,
+                nodes_per_piece=scenario.nodes_per_piece,
             )
             for sid in scenario.members
         ]
@@ -187,9 +201,22 @@ class Simulation(World):
             )
             clients.append(administrator)
         self.clients = clients
+        self._interventions = Interventions(
+            self.timeline,
+            self.members,
+            scenario.interventions,
+            self.chance("interventions"),
+            self.trace,
+            losses=self.losses,
+            backups=Backups(self.timeline, self.members, self.ledger, self._is_history_known, self.broke),
+            fork=self._fork,
+            is_calm=lambda: self.nemesis.is_in_outage,
+        )
+        Contents(self.timeline, self.members, self._may_differ, self.broke)
         chance = self.chance("faults")
         self.nemesis: EnsembleNemesis = EnsembleNemesis(
             Operator(self.timeline, self.members, chance, self.trace),
+            self._interventions,
             timeline=self.timeline,
             network=self.network,
             computers=self.members,
@@ -198,7 +225,7 @@ class Simulation(World):
             trace=self.trace,
             only=scenario.kinds,
             outages=Outages(
-                self.timeline, self.members, self.chance("outages"), self.trace, self.broke, self.losses.what_lacks
+                self.timeline, self.members, self.chance("outages"), self.trace, self.broke, self._what_lacks_after
             ),
         )
         if scenario.faults and scenario.has_outage:
@@ -208,14 +235,29 @@ class Simulation(World):
         """See the base class."""
         if invariant in _ALWAYS or not (self.has_forked or self.losses.excuse):
             super().broke(invariant, what)
-        elif not self.has_forked:
+        else:
+            self._fork(self.losses.excuse, f": {what}")
+
+    def _fork(self, excuse: str, evidence: str = "") -> None:
+        if not self.has_forked:
             self.has_forked = True
             self.ledger.model.is_whole = False
-            self.trace.tell("ledger", f"ends after {self.losses.excuse}: {what}")
-            self.trace.counts[f"history lost: {self.losses.excuse}"] += 1
+            self.trace.tell("ledger", f"ends after {excuse}{evidence}")
+            self.trace.counts[f"history lost: {excuse}"] += 1
+
+    def _is_history_known(self) -> bool:
+        return self.ledger.model.is_whole and not self.losses.excuse
+
+    def _may_differ(self) -> bool:
+        """Whether a tree was corrupted, or a member may have files of two histories."""
+        has_old_files = any(each.fate is Fate.OLD_COPY for member in self.members for each in member.mishaps)
+        return self._interventions.has_corrupted or (has_old_files and self.has_forked)
+
+    def _what_lacks_after(self, outage: Outage) -> str:
+        return "" if self._interventions.is_detour else self.losses.what_lacks(outage)
 
     def _member_stepped(self, member: Member) -> None:
-        if not self.has_forked:
+        if not self.has_forked and member.peer is not None:
             self.ledger.look(member)
         member.notice_serving()
         self._contact.stepped(member)
@@ -287,6 +329,8 @@ class Simulation(World):
         for member in self.members:
             if member.peer is None or member.peer.server is None:
                 return f"{member.host.name} does not serve"
+            if member.is_withdrawn or (self._interventions.has_corrupted and not self._agrees(member)):
+                return f"the tree of {member.host.name} differs"
             zxid = self.ledger.last_zxid
             if self.has_forked:
                 zxids = [each.peer.history.last_zxid for each in self.members if each.peer and each.peer.is_open]
@@ -297,6 +341,10 @@ class Simulation(World):
             if tree.sessions:
                 return f"session {next(iter(tree.sessions)):#x} has not ended on {member.host.name}"
         return ""
+
+    def _agrees(self, member: Member) -> bool:
+        """Whether a serving member has the first one's version of the corrupted znode."""
+        return content_of(member)[CORRUPTED] == content_of(self.members[0])[CORRUPTED]
 
 
 def simulate(

@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Final, TypedDict, Unpack
 
 from corral.simulation.zookeeper.administrator import VOTERS_MIN
+from corral.simulation.zookeeper.interventions import HARMLESS, WITH_FIXED_MEMBERS
 from corral.simulation.zookeeper.run import Scenario
 
 SECONDS: Final = 15.0
@@ -42,6 +43,16 @@ def draw_scenario(seed: int, **given: Unpack[Given]) -> Scenario:
     scenario = replace(drawn, **given)
     # At least three voters stay, so there must be another member that can leave.
     reconfigures = chance.random() < 0.3 and scenario.faults and len(scenario.members) > VOTERS_MIN
+    has_log_disks, has_outage = chance.random() < 0.4, chance.random() < 0.7
+    # Some interventions end the common history, and with it most checks. So most seeds have none of those.
+    possible: tuple[str, ...] = () if chance.random() < 0.4 else HARMLESS
+    if not reconfigures and chance.random() < 0.5:
+        possible += WITH_FIXED_MEMBERS
     return replace(
-        scenario, reconfigures=reconfigures, has_log_disks=chance.random() < 0.4, has_outage=chance.random() < 0.7
+        scenario,
+        reconfigures=reconfigures,
+        has_log_disks=has_log_disks,
+        has_outage=has_outage,
+        interventions=tuple(each for each in possible if chance.random() < 0.6),
+        nodes_per_piece=chance.choice((1, 1, 250)),
     )

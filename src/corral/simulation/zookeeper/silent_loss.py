@@ -9,6 +9,7 @@ from corral.simulation.world.outages import LOSSES
 from corral.simulation.zookeeper.disk_history import History
 from corral.simulation.zookeeper.invariants import Invariant
 from corral.simulation.zookeeper.workload import REGISTERS
+from corral.zookeeper.server.server import Server
 from corral.zookeeper.storage.set_aside import Kind, list_set_aside
 from corral.zookeeper.tree.znode import STAT, STAT_SIZE
 
@@ -32,7 +33,8 @@ class SilentLoss:
         member.on_serving.append(self._compare)
 
     def _remember(self, member: Member) -> None:
-        if member.served_epoch is not None and not member.is_spoiled:
+        serves_alone = isinstance(member.program, Server) and member.program.serving
+        if (member.served_epoch is not None or serves_alone) and not member.is_spoiled:
             durable = History(member).last_durable()
             self._registers = {path: stat for path, stat in _registers(member).items() if stat.mzxid <= durable}
             self._set_aside = _set_aside(member)
@@ -55,10 +57,14 @@ def _continues(now: Stat, earlier: Stat) -> bool:
 
 
 def _registers(member: Member) -> dict[str, Stat]:
-    assert member.peer is not None
-    nodes = {path: member.peer.history.tree.nodes.get(path.encode()) for path in REGISTERS}
+    program = member.program
+    assert program is not None
+    tree = program.tree if isinstance(program, Server) else program.history.tree
+    nodes = {path: tree.nodes.get(path.encode()) for path in REGISTERS}
     return {path: Stat(*STAT.unpack(each.refreshed()[-STAT_SIZE:])) for path, each in nodes.items() if each is not None}
 
 
 def _set_aside(member: Member) -> set[Path]:
-    return {path for kind in (Kind.HISTORY, Kind.TAIL) for path in list_set_aside(member.snapshots, kind)}
+    return {
+        path for kind in (Kind.HISTORY, Kind.TAIL, Kind.DIVERGED) for path in list_set_aside(member.snapshots, kind)
+    }

@@ -19,7 +19,7 @@ from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.messages.cluster import ApiVersionsRequest, ApiVersionsResponse
 from corral.mysql.monitor.metrics import task_metrics
 from corral.system.metrics.exposition import ALWAYS_ZERO, Sample, render
-from corral.system.quorum_view import QuorumHealth, QuorumView
+from corral.system.quorum_view import Content, QuorumHealth, QuorumView
 from corral.testing import Broker
 
 LIMIT_S = 120
@@ -81,7 +81,9 @@ def _metrics(exposition: str) -> Iterator[str]:
         Members of an ensemble have a few more about their role."""
     )
     exposition += render(metric._replace(samples=[Sample(0)]) for metric in task_metrics([], 0))
-    exposition += render(QuorumHealth(1, QuorumView.of(1, 1, 0, {1: 0}), is_member_up=True).metrics())
+    exposition += render(
+        QuorumHealth(1, QuorumView.of(1, 1, 0, {1: 0}), is_member_up=True, content=Content.PROVEN).metrics()
+    )
     helps = dict(re.findall(r"^# HELP (\S+) (.*)$", exposition, re.MULTILINE))
     kinds = dict(sorted(re.findall(r"^# TYPE (\S+) (\S+)$", exposition, re.MULTILINE)))
     constant = [name for name in kinds if helps[name] == ALWAYS_ZERO]

@@ -36,6 +36,13 @@ groups:
         annotations:
           summary: "Voter {{ $labels.voter }} of {{ $labels.job }} is down or behind."
           runbook_url: docs/operations/alerts.md#corralvoteroutofsync
+      - alert: CorralMemberDiffers
+        expr: corral_quorum_member_differs{job=~"corral.*"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The znodes of {{ $labels.instance }} differ from those of other members."
+          runbook_url: docs/operations/alerts.md#corralmemberdiffers
       - alert: CorralVoterDataSetAside
         expr: corral_voter_set_aside{job=~"corral.*", kind!="tail"} > 0
         labels: {severity: warning}

@@ -130,7 +130,8 @@ class History:
             return None
         if self.recent and self.recent[0][0] <= zxid:
             return next((entry for each, entry in self.recent if each == zxid), None)
-        logged, found = self.database.logged_after(zxid - 1), []
+        logged = self.database.logged_after(zxid - 1)
+        found: list[bytes] = []
 
         def read() -> None:
             with suppress(StorageError):

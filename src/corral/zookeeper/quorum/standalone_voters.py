@@ -10,7 +10,8 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from corral.system.net.address import Address
-from corral.system.net.four_letter_words import parse_srvr, send_word
+from corral.system.net.four_letter_words import send_word
+from corral.system.net.word_responses import parse_srvr
 
 if TYPE_CHECKING:
     from corral.zookeeper.quorum.ensemble import Ensemble

@@ -73,9 +73,9 @@ def test_lost_records(stopped: Path, tmp_path: Path, damage: str, config: LogCon
         start(directory, config)[0].abandon()
         manager, log = start(directory, config)
         assert log.has_lost_records, index
-        if log.gap_offset is not None:
+        if log.gap_offset is not None or log.lost_head_end:
             problems: list[str | None] = []
-            Truncation(log, log.gap_offset, "damage", problems.append).start()
+            Truncation(log, log.gap_offset or 0, "damage", problems.append, is_recopy=bool(log.lost_head_end)).start()
             assert problems == [None]
         fill(log)
         manager.close()

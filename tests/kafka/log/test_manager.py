@@ -183,6 +183,7 @@ def test_old_segments_and_deleted_partitions_disappear_on_schedule(tmp_path: Pat
         manager.delete("unknown", 0)
         clock.now_ms += 5001
         manager.advance()
+        await until(lambda: shortened)
         assert (log.start_offset, shortened) == (3, [log])
         assert len(list((tmp_path / "t-0").glob("*.log.deleted"))) == 3
         clock.now_ms += 7001

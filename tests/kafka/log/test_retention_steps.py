@@ -8,6 +8,7 @@ from corral.kafka.log.dirs.manager import ManagerSettings
 from corral.system.host import Machine
 from tests.support.kafka.log_manager import TOPIC_ID, HandClock, opened
 from tests.support.kafka.record_batches import batch, everything
+from tests.support.waiting import until
 
 
 def started(directory: Path, clock: HandClock, segments: int):
@@ -28,6 +29,7 @@ async def test_deleting_all_records_frees_their_files(tmp_path: Path) -> None:
     manager, log = started(tmp_path, HandClock(), 3)
     log.delete_before(3)
     manager.advance()
+    await until(lambda: log.first_stored_offset == 3)
     assert [path.stat().st_size for path in (tmp_path / "t-0").glob("*.log")] == [0]
     log.append(batch(b"new"), leader_epoch=0, now_ms=0)
     manager.close()
@@ -40,6 +42,8 @@ async def test_many_segments_go_in_turns_and_only_while_the_topic_is_known(tmp_p
     clock = HandClock()
     manager, log = started(tmp_path, clock, 101)
     log.delete_before(100)
+    log.allow_deletion(100)
+    log.manifest.commit()
     manager.advance()
     first = log.first_stored_offset
     assert 0 < first < 100

@@ -25,6 +25,8 @@ CLEAN_SHUTDOWN: Final = ".kafka_cleanshutdown"
 PARTITION_METADATA: Final = "partition.metadata"
 _CHECKSUM: Final = ("corral:checksum", 0)
 """No topic can have this name. Other brokers ignore the entry, and leave it out when they write the file."""
+KEEPS_MANIFESTS: Final = ("corral:manifests", 0)
+"""An entry of the same kind among the start offsets. Without it, another broker has used the logs since."""
 
 
 def encode_offsets(offsets: Iterable[tuple[str, int, int]]) -> bytes:

@@ -30,6 +30,11 @@ def _save_nothing(_log: PartitionLog, done: Callable[[], None]) -> None:
     done()
 
 
+def _commit_at_once(log: PartitionLog, done: Callable[[], None]) -> None:
+    log.manifest.commit()
+    done()
+
+
 @dataclass(slots=True)
 class LogContext:
     """The disk, the open files, and the functions that a log calls."""
@@ -48,6 +53,8 @@ class LogContext:
     """Runs a job of a truncation in a thread, then calls the second function."""
     save_start: Callable[[PartitionLog, Callable[[], None]], None] = _save_nothing
     """Checkpoints the start offset of a log in a thread, and calls back unless the disk fails."""
+    save_manifest: Callable[[PartitionLog, Callable[[], None]], None] = _commit_at_once
+    """Commits the manifest of a log in a thread, and calls back unless the disk fails."""
     sync_cut: Callable[[PartitionLog, bool, Callable[[], None]], None] | None = None
     """Syncs a truncated log in a thread, if asked with its directory's checkpoints. Then calls the function."""
     failed: Callable[[Path, StorageError], None] = _ignore

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -71,7 +71,10 @@ class SyncState:
             self.has_names = True
         indexed = log.end_offset if is_closing else active.base_offset
         written = active.base_offset if only_closed else log.end_offset
-        return Flush(paths, directories, written, indexed, log.truncations, log.filesystem)
+        flush = Flush(paths, directories, written, indexed, log.truncations, log.filesystem)
+        if log.manifest.is_due:
+            flush.then = log.manifest.commit
+        return flush
 
     def end(self, flush: Flush) -> None:
         """Note that a flush is done."""
@@ -89,7 +92,7 @@ class SyncState:
 class Flush:
     """Syncs the files that a log has written, up to ``offset``. Only :meth:`run` may run in a thread."""
 
-    __slots__ = ("_directories", "_filesystem", "_paths", "indexed", "offset", "truncations")
+    __slots__ = ("_directories", "_filesystem", "_paths", "indexed", "offset", "then", "truncations")
 
     def __init__(
         self,
@@ -105,6 +108,8 @@ class Flush:
         """Up to this offset the indexes are synced, too."""
         self.truncations = truncations
         """That of the log: the sync counts only if no records were removed meanwhile."""
+        self.then: Callable[[], None] | None = None
+        """Runs in the same thread, once the files are synced."""
         self._paths = paths
         self._directories = directories
         self._filesystem = filesystem
@@ -128,3 +133,5 @@ class Flush:
                     self._filesystem.sync_directory(path)
         except OSError as error:
             raise DiskError("sync the log", error, path) from error
+        if self.then is not None:
+            self.then()

@@ -11,7 +11,8 @@ other replica can have records of it.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
@@ -112,6 +113,22 @@ class LeaderEpochs:
         self._starts.append(start)
         self.is_saved = False
         if self._newest_in_file >= epoch or start < self.synced_end:
+            self.save()
+
+    def adopt(self, entries: Sequence[tuple[int, int]], start_offset: int) -> None:
+        """Take the history up to the newest common epoch from the leader's entries. Raises StorageError.
+
+        The batches of a compacted log do not show epochs whose records are gone, nor where the others began.
+        """
+        starts = dict(zip(self._epochs, self._starts, strict=True))
+        common = max((epoch for epoch, _ in entries if epoch in starts), default=UNDEFINED)
+        for epoch, start in entries:
+            if epoch <= common:
+                starts[epoch] = min(start, starts.get(epoch, start))
+        merged = LeaderEpochs(self.directory, self._filesystem, sorted(starts.items()))
+        merged.delete_before(start_offset)
+        if merged.entries != self.entries and all(one < other for one, other in pairwise(merged._starts)):
+            self._epochs[:], self._starts[:] = merged._epochs, merged._starts
             self.save()
 
     def end_of(self, epoch: int) -> tuple[int, int]:

@@ -12,8 +12,9 @@ from corral.kafka.log.append.validation import BatchRules
 from corral.kafka.log.config import LONG_MAX, LogConfig
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.errors import AppendError, OffsetOutOfRangeError
-from corral.kafka.log.files import LOG, PRODUCER_SNAPSHOT, TRANSACTION_INDEX, file_name
+from corral.kafka.log.files import LOG, PRODUCER_SNAPSHOT, file_name
 from corral.kafka.log.flushing import Flush, SyncState
+from corral.kafka.log.manifest import Entry, Manifest
 from corral.kafka.log.native import native_append as _append
 from corral.kafka.log.producer_state import snapshot as producer_snapshot
 from corral.kafka.log.producer_state import transaction_index
@@ -80,6 +81,8 @@ class PartitionLog:
         "high_watermark",
         "is_released",
         "leader_epochs",
+        "lost_head_end",
+        "manifest",
         "rolled_bytes",
         "start_offset",
         "synced",
@@ -113,6 +116,9 @@ class PartitionLog:
         """Whether opening the log has shown a loss, other than the torn end of a write that was never synced."""
         self.gap_offset = loaded.gap_offset
         """The first offset that is missing or damaged, if the log goes on after it."""
+        self.lost_head_end = loaded.lost_head_end
+        """Where the files begin if the oldest ones are lost, else 0. The start offset stays until that is accepted."""
+        self.manifest = loaded.manifest
         self.is_released: Shared[bool] = False
         """Whether the log was closed or deleted. Work in the background must not open its files again."""
         self.written_batches: Shared[int] = 0
@@ -297,9 +303,13 @@ class PartitionLog:
         """Note that a leader epoch begins at the end of the log. Raises StorageError."""
         try:
             self.leader_epochs.assign(epoch, self.end_offset)
+            # What a leader has is the partition's content from now on.
+            self.manifest.update(self.manifest.content._replace(needs_recopy=False, source_id=0))
             if self.gap_offset is not None:
                 log.error("%s leads without some records from offset %d on", self.directory, self.gap_offset)
                 segments = self._segments.from_offset(self.gap_offset)
+                self.allow_cut(self.gap_offset)
+                self.manifest.commit()
                 kept = set_damage_aside(segments, self._config.index_interval_bytes, self.filesystem)
                 self._context.set_aside.found(kept, has_cut=bool(kept))
                 self.truncations += bool(kept)
@@ -347,12 +357,10 @@ class PartitionLog:
             ended = self._producers.ended(header, marker, first)
             if ended is not None and ended.is_aborted:
                 segment = self._segments.active
-                aborted = self._producers.aborted(ended)
-                transaction_index.append(segment.path(TRANSACTION_INDEX), aborted, self._context.filesystem)
                 if not segment.has_aborted:
                     # The file is new.
                     self.synced.has_names = False
-                    segment.has_aborted = True
+                segment.append_aborts(transaction_index.encode(self._producers.aborted(ended)))
         elif header.producer_id >= 0 and not header.is_control:
             self._producers.written(header, first, last)
 
@@ -378,12 +386,22 @@ class PartitionLog:
                 offset = self.end_offset
         else:
             # The first batch that a follower gets may lie after the start of the empty segment.
+            if offset != old.base_offset:
+                self._allow_new_base(offset)
             self._segments.remove([old], 0)
         self._segments.add(self.directory, offset, now_ms)
         self.synced.has_names = False
         self._roll_age_ms = draw_roll_age(self._config, self._context.random)
         if old.size and self._context.flush_soon is not None:
             self._context.flush_soon(self)
+
+    def _allow_new_base(self, offset: int) -> None:
+        """The empty active segment is about to be replaced by one that begins at another offset."""
+        if len(self._segments) == 1:
+            self.allow_deletion(offset)
+        else:
+            self.allow_cut(self._segments.active.base_offset - 1)
+        self.manifest.commit()
 
     def _take_producer_snapshot(self) -> None:
         path = self.directory / file_name(self.end_offset, PRODUCER_SNAPSHOT)
@@ -417,6 +435,14 @@ class PartitionLog:
         if flush.truncations == self.truncations:
             self.synced.end(flush)
             self.leader_epochs.synced_end = max(self.leader_epochs.synced_end, flush.offset)
+            self._list_closed(self.synced.recovery_start)
+
+    def _list_closed(self, synced_end: int) -> None:
+        """Add the segments to the manifest that are synced with their indexes."""
+        content = self.manifest.content
+        end = self._segments.from_offset(synced_end)[0].base_offset
+        if end > content.closed_end:
+            self.manifest.update(content.with_closed(self._segments.from_offset(content.closed_end), end))
 
     def flush(self) -> None:
         """Return when everything is on the disk. Raises StorageError: then the disk must not be used any more."""
@@ -530,10 +556,29 @@ class PartitionLog:
         if offset > self.start_offset:
             log.info("%s: deleting offsets %d to %d: %s", self.directory, self.start_offset, offset - 1, reason)
             self.start_offset = offset
+            if self.lost_head_end and offset >= self.lost_head_end:
+                self.accept_lost_head()
             try:
                 self.leader_epochs.delete_before(offset)
             except StorageError as error:
                 raise self.disk_failed(error) from error
+
+    def accept_lost_head(self) -> None:
+        """The partition has no records before this log's first file any more."""
+        self.manifest.update(self.manifest.content.beginning_at(self.lost_head_end)._replace(has_lost_head=False))
+        self.lost_head_end = 0
+
+    def allow_deletion(self, offset: int) -> None:
+        """Prepare the manifest for the deletion of the segments before an offset. A thread can then commit it."""
+        self.manifest.allow(self.manifest.content.beginning_at(offset))
+
+    def allow_cut(self, offset: int) -> None:
+        """Prepare the manifest for a truncation at an offset. A thread can then commit it."""
+        self.manifest.allow(self.manifest.content.ending_at(self._segments.from_offset(offset)[0].base_offset))
+
+    def allow_restart(self, offset: int) -> None:
+        """Prepare the manifest for an empty log that begins at an offset. A thread can then commit it."""
+        self.manifest.allow(self.manifest.content.ending_at(0).beginning_at(offset))
 
     def truncate_to(
         self, offset: int, reason: str = "the leader's log differs from here on", producers: Producers | None = None
@@ -548,17 +593,22 @@ class PartitionLog:
                 # An epoch without records may have begun here, and the leader does not know it.
                 self.leader_epochs.truncate_to(self.end_offset)
             elif offset < max(self.start_offset, self._segments.first_offset):
-                self._restart_at(offset, reason)
+                self._restart_at(min(offset, self.start_offset) if self.lost_head_end else offset, reason)
             else:
                 self._truncate_to(offset, reason, producers)
-            if self.gap_offset is not None and self.end_offset <= self.gap_offset:
-                # Otherwise a power failure could bring the later segments back, without the note of the gap.
-                self.filesystem.sync_directory(self.directory)
-                self._forget_gap(min(KnownDamage.read(self.directory).accepted_end, self.end_offset))
+            self._forget_cut_gap()
         except (StorageError, OSError) as error:
             raise self.disk_failed(error, "truncate the log") from error
 
+    def _forget_cut_gap(self) -> None:
+        if self.gap_offset is not None and (self.end_offset <= self.gap_offset or not self.size):
+            # Otherwise a power failure could bring the later segments back, without the note of the gap.
+            self.filesystem.sync_directory(self.directory)
+            self._forget_gap(min(KnownDamage.read(self.directory).accepted_end, self.end_offset))
+
     def _truncate_to(self, offset: int, reason: str, producers: Producers | None) -> None:
+        self.allow_cut(offset)
+        self.manifest.commit()
         end = self._segments.truncate(offset, self._config.file_delete_delay_ms)
         log.info(
             "%s: truncated from %d to %d (high watermark %d): %s",
@@ -588,6 +638,7 @@ class PartitionLog:
         """
         try:
             self._restart_at(offset, reason)
+            self._forget_cut_gap()
             if producers is not None:
                 self._producers = producers
                 self._take_producer_snapshot()
@@ -595,7 +646,8 @@ class PartitionLog:
             raise self.disk_failed(error, "truncate the log") from error
 
     def _restart_at(self, offset: int, reason: str) -> None:
-        if self.size:
+        # A truncation has set the files aside before, and has said so.
+        if any(segment.size and segment.path(LOG).exists() for segment in self._segments):
             log.warning(
                 "%s: deleting all records, offsets %d to %d, to continue at %d: %s",
                 self.directory,
@@ -604,14 +656,19 @@ class PartitionLog:
                 offset,
                 reason,
             )
+        self.allow_restart(offset)
+        self.manifest.commit()
         created_ms = self._segments.active.created_ms
         self._segments.remove(list(self._segments), self._config.file_delete_delay_ms)
+        remove_snapshots_after(self.directory, -1, self.filesystem)
         self._segments.add(self.directory, offset, created_ms)
         self.start_offset = offset
         self.leader_epochs.truncate_to(0)
         self._end_at(offset)
         self.high_watermark = offset
         self._producers = Producers()
+        self.compacted_end = self.lost_head_end = 0
+        self.manifest.update(self.manifest.content._replace(start_offset=offset, has_lost_head=False))
 
     def _end_at(self, offset: int) -> None:
         self._has_changed = True
@@ -626,14 +683,29 @@ class PartitionLog:
 
     def delete_segments(self, segments: list[Segment]) -> None:
         """Delete the oldest segments, not the active one. The log begins with the first one that is left."""
+        self.allow_deletion(self.segments[len(segments)].base_offset)
+        self.manifest.commit()
         self._segments.remove(segments, self._config.file_delete_delay_ms)
+        self.lost_head_end = 0
         self.start_offset = max(self.start_offset, self._segments.first_offset)
         self.leader_epochs.delete_before(self.start_offset)
+
+    def allow_replacement(self, new: Segment, end_offset: int, removed_end: int) -> None:
+        """Prepare the manifest for a compacted segment that lacks tombstones or markers below ``removed_end``."""
+        content = self.manifest.content._replace(rewritten=(Entry.of(new), end_offset))
+        self.manifest.allow(self.with_removal(content, removed_end) if removed_end else content)
+
+    def with_removal(self, content: Manifest, removed_end: int) -> Manifest:
+        """A manifest that says that further tombstones or markers below an offset are missing."""
+        removal_id = self._context.random.randrange(1, LONG_MAX)
+        return content._replace(removed_end=max(content.removed_end, removed_end), removal_id=removal_id)
 
     def replace_segments(self, old: list[Segment], new: Segment) -> None:
         """Put a compacted segment in the place of others. Raises StorageError, OSError."""
         try:
             self._segments.replace(old, new)
+            end = self._segments.from_offset(new.base_offset)[1].base_offset
+            self.manifest.update(self.manifest.content._replace(rewritten=(Entry.of(new), end)).after_rewrite())
             if any(segment.checked_times is not None for segment in old):
                 self._save_checked_times()
         except (StorageError, OSError) as error:
@@ -660,8 +732,16 @@ class PartitionLog:
             # A log may be empty because all records are gone: a power failure must not bring anything back.
             if self.end_offset or self.truncations:
                 flush = self.begin_flush(is_closing=True)
+                flush.then = self._save_last_manifest
         self.release()
         return flush
+
+    def _save_last_manifest(self) -> None:
+        """Runs when all files are synced, and nothing else uses the log."""
+        active = self._segments.active
+        self._list_closed(active.base_offset)
+        self.manifest.update(self.manifest.content._replace(active=Entry.of(active) if active.size else None))
+        self.manifest.save_if_space()
 
     def move_to(self, directory: Path) -> None:
         """The directory of the log gets another name, on the same disk. Raises StorageError."""
@@ -670,7 +750,7 @@ class PartitionLog:
         except OSError as error:
             raise DiskError("rename the directory", error, self.directory) from error
         self.directory = directory
-        self.leader_epochs.directory = directory
+        self.leader_epochs.directory = self.manifest.directory = directory
         self._segments.rename_directory(directory)
 
     def take_over(self, copy: PartitionLog) -> None:
@@ -680,6 +760,9 @@ class PartitionLog:
         self._segments = copy._segments
         self._segments.use(self._context)
         self.directory = copy.directory
+        before, self.manifest = self.manifest.content, copy.manifest
+        start = before.start_offset if self.lost_head_end else self._segments.first_offset
+        self.manifest.allow(before.ending_at(0)._replace(start_offset=start, active=None))
         # Until the new names are synced, a power failure leaves the old files.
         point = min(self.synced.recovery_point, copy.synced.recovery_point)
         self.synced = SyncState(point, copy.synced.recovery_start, has_names=False)

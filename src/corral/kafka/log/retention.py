@@ -95,6 +95,13 @@ def _age_above(segment: Segment, retention_ms: int, now_ms: int) -> int:
     return now_ms - timestamp if timestamp is not None and now_ms - timestamp > retention_ms else 0
 
 
+def allow_retention(log: PartitionLog, now_ms: int) -> None:
+    """Prepare the manifest for all that has expired, so that :func:`retain` need not write it. Raises OSError."""
+    first = expired_segments(log, now_ms, 1)
+    if first and first[0].end_offset > log.manifest.content.start_offset:
+        log.allow_deletion(expired_segments(log, now_ms)[-1].end_offset)
+
+
 def retain(log: PartitionLog, now_ms: int, limit: int | None = None) -> int:
     """Delete the segments that have expired, at most ``limit``. Returns their number. Raises StorageError, OSError."""
     log.check_timestamps()

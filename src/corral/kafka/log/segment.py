@@ -6,8 +6,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, NamedTuple, TypeAlias
 
-from corral.kafka.log.files import LOG, SEGMENT_FILES, SWAP, OpenFile, OpenFiles, file_name
+from corral.kafka.log.files import LOG, SEGMENT_FILES, SWAP, TRANSACTION_INDEX, OpenFile, OpenFiles, file_name
 from corral.kafka.log.indexes import OffsetIndex, TimeIndex
+from corral.kafka.log.producer_state import transaction_index
 from corral.kafka.records.batch import (
     HAS_DELETE_HORIZON,
     HEADER,
@@ -119,6 +120,7 @@ class Segment:
         "_read_ends",
         "_suffix",
         "_unindexed_bytes",
+        "aborts",
         "base_offset",
         "checked_times",
         "created_ms",
@@ -152,6 +154,8 @@ class Segment:
         self.files: Shared[OpenFiles] = files
         self.has_aborted: Shared[bool] = has_aborted
         """Whether there is a transaction index."""
+        self.aborts = transaction_index.EMPTY
+        """What that index has to contain. Set with :meth:`note_aborts`."""
         self.checked_times: Shared[CheckedTimes | None] = None
         """None if each header is known to have the largest timestamp of its records. Then the time index is right."""
         self.offset_index: Shared[OffsetIndex] = OffsetIndex(directory, base_offset, filesystem, sizes[1])
@@ -329,6 +333,15 @@ class Segment:
         largest = self.largest_timestamp
         if largest.timestamp > (last[0] if last else NO_TIMESTAMP):
             self.time_index.append(largest.timestamp, largest.offset - self.base_offset)
+
+    def note_aborts(self, digest: transaction_index.Digest) -> None:
+        """Note the content of the transaction index."""
+        self.aborts, self.has_aborted = digest, bool(digest.size)
+
+    def append_aborts(self, entries: bytes) -> None:
+        """Add encoded entries to the transaction index. Raises DiskError."""
+        transaction_index.append_encoded(self.path(TRANSACTION_INDEX), entries, self._filesystem)
+        self.note_aborts(self.aborts.extended(entries))
 
     def clear_indexes(self) -> None:
         """Forget all entries, to build the indexes again with :meth:`index`."""

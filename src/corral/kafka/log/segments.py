@@ -118,9 +118,8 @@ class Segments:
         # Also if nothing is cut: the indexes of a damaged segment may name batches that are gone.
         active.truncate(position)
         if active.has_aborted:
-            active.has_aborted = transaction_index.truncate(
-                active.path(TRANSACTION_INDEX), end, self._context.filesystem
-            )
+            path = active.path(TRANSACTION_INDEX)
+            active.note_aborts(transaction_index.truncate(path, end, self._context.filesystem, active.aborts))
         return end
 
     def use(self, context: LogContext) -> None:
@@ -193,7 +192,7 @@ class Segments:
         for segment in self.from_offset(first):
             if not segment.has_aborted:
                 continue
-            for aborted in transaction_index.read_from(segment.path(TRANSACTION_INDEX), first):
+            for aborted in transaction_index.read_from(segment.path(TRANSACTION_INDEX), first, segment.aborts):
                 if aborted.first_offset <= last:
                     found.append((aborted.producer_id, aborted.first_offset))
                 if aborted.last_stable_offset > last:

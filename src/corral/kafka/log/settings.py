@@ -38,6 +38,8 @@ class ManagerSettings:
         "log.cleaner.dedupe.buffer.size", Whole(1, LONG_MAX, decimal_only=True), 128 << 20
     )
     """Memory (bytes) for the keys that a compaction remembers."""
+    log_cleaner_replica_wait_max_ms: int = setting("log.cleaner.replica.wait.max.ms", _TIME, 7 * 86_400_000)
+    """How much longer than ``delete.retention.ms`` tombstones and markers stay while a replica is not in sync."""
     log_set_aside_max_bytes: int = setting(
         "log.set.aside.max.bytes", Whole(0, LONG_MAX, decimal_only=True), DEFAULT_MAX_BYTES
     )

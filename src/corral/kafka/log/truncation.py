@@ -49,8 +49,12 @@ class Truncation:
         reason: str,
         done: Callable[[str | None], None],
         producers: Producers | None = None,
+        *,
+        is_recopy: bool = False,
     ) -> None:
+        """``is_recopy``: all segments are set aside, and the log begins again at ``offset``."""
         self._log = log
+        self._is_recopy = is_recopy
         self._offset = self._first_cut = offset
         self._reason = reason
         self._done = done
@@ -76,7 +80,7 @@ class Truncation:
         except (StorageError, OSError) as error:
             self._fail(error)
             return
-        if self._whole or self._divided:
+        if self._whole or self._divided or self._log.manifest.is_due:
             self._context.run_aside(self._save, self._saved)
         else:
             self._cut()
@@ -85,20 +89,32 @@ class Truncation:
         """The replica has another role. If the log is not cut yet, it stays as it is."""
         self._is_cancelled = True
 
+    @property
+    def _keeps_records(self) -> bool:
+        log = self._log
+        return max(log.start_offset, log.first_stored_offset) <= self._offset <= log.end_offset and not self._is_recopy
+
+    def _allow(self) -> None:
+        if self._keeps_records:
+            self._log.allow_cut(self._offset)
+        else:
+            self._log.allow_restart(self._offset if self._offset > self._log.end_offset else 0)
+
     def _plan(self) -> None:
         log, offset = self._log, self._offset
-        if offset == log.end_offset:
+        if offset == log.end_offset and not self._is_recopy:
             return
+        self._allow()
         segments = [segment for segment in log.segments if segment.size]
-        if max(log.start_offset, log.first_stored_offset) <= offset < log.end_offset:
+        if self._keeps_records:
             self._whole = [segment for segment in segments if segment.base_offset > offset]
             last = next(segment for segment in reversed(log.segments) if segment.base_offset <= offset)
             position, self._first_cut = find_cut(last, offset)
             if position < last.size:
                 self._divided = last.path(LOG), position, last.size
         else:
-            self._whole, self._first_cut = segments, log.start_offset
-        if offset == log.gap_offset:
+            self._whole, self._first_cut = segments, max(log.start_offset, log.lost_head_end)
+        if offset == log.gap_offset or self._is_recopy:
             self._kind = Kind.DAMAGED
         elif offset < log.end_offset and self._first_cut < log.high_watermark:
             self._kind = Kind.COMMITTED
@@ -109,6 +125,7 @@ class Truncation:
         try:
             # The name of the partition's directory may not be synced yet, either.
             Flush([each.path(LOG) for each in self._whole], [self._directory.parent], 0, 0, 0, filesystem).run()
+            self._log.manifest.commit()
             if self._divided is not None:
                 source, start, end = self._divided
                 check_room(self._directory, end - start, filesystem)
@@ -124,7 +141,7 @@ class Truncation:
                 if start > _LARGE_BYTES:
                     # The log's own segments are for the event loop.
                     rest = Segment(source.parent, int(source.stem), filesystem, OpenFiles(), sizes=(start, None, None))
-                    self._producers = producers_after(rest, filesystem)
+                    self._producers = producers_after(rest)
         except (StorageError, OSError) as error:
             self._error = as_storage_error(error, self._directory)
 
@@ -147,6 +164,9 @@ class Truncation:
         log = self._log
         checkpointed = log.high_watermark, log.synced.recovery_start
         try:
+            # A sync that has ended meanwhile may have listed segments again.
+            self._allow()
+            log.manifest.commit()
             # The last one first: after a crash in between, no record may follow a gap.
             for segment in reversed(self._whole):
                 path = unused_name(segment.path(LOG), self._kind)
@@ -155,7 +175,7 @@ class Truncation:
             if self._kept:
                 self._report()
                 log.synced.has_cut = False
-            if self._offset > log.end_offset:
+            if self._offset > log.end_offset or self._is_recopy:
                 log.restart_at(self._offset, self._producers, self._reason)
             else:
                 log.truncate_to(self._offset, self._reason, self._producers)
@@ -164,7 +184,8 @@ class Truncation:
             return
         if self._kept:
             self._context.run_aside(self._account, lambda: None)
-        if log.synced.has_cut:
+        # With flush.messages, a log that begins again at a later offset counts as unsynced up to there.
+        if log.synced.has_cut and log.acknowledged_end == log.end_offset:
             self._end(None)
         else:
             self._sync(needs_checkpoints=checkpointed != (log.high_watermark, log.synced.recovery_start))

@@ -425,6 +425,9 @@ class TierLeader:
     def _next_segment(self) -> tuple[Segment, int] | None:
         """The oldest closed segment with records that are not in the store, and its end."""
         partition_log = self.partition.log
+        if partition_log.copied_end < partition_log.lost_head_end and not self.partition.gives_up_head:
+            # Another replica may still copy the records that this one has lost.
+            return None
         for segment, following in pairwise(partition_log.segments):
             end = following.base_offset
             if end > partition_log.last_stable_offset:
@@ -442,7 +445,7 @@ class TierLeader:
         for each in partition_log.segments:
             if each.base_offset < segment.base_offset or not each.has_aborted:
                 continue
-            entries = transaction_index.read(each.path(TRANSACTION_INDEX))
+            entries = transaction_index.read(each.path(TRANSACTION_INDEX), each.aborts)
             aborted += [entry for entry in entries if entry.first_offset < end_offset]
             if any(entry.last_stable_offset >= end_offset for entry in entries):
                 break

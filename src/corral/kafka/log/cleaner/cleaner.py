@@ -100,6 +100,7 @@ class Cleaning:
         ended: Callable[[bool], None],
         now_ms: int,
         memory_bytes: int,
+        removal_delay_ms: int = 0,
     ) -> None:
         """``ended`` is called at the end, with whether everything was compacted."""
         self._log = candidate.log
@@ -123,6 +124,7 @@ class Cleaning:
             candidate.log.filesystem,
             now_ms,
             memory_bytes,
+            removal_delay_ms,
         )
         self._is_cancelled = False
         self._groups: list[list[Source]] = []
@@ -161,11 +163,22 @@ class Cleaning:
         self._cleaned = self._compaction.clean(self._groups[0])
 
     def _written(self, is_well: bool) -> None:
-        """The new segment is complete. Its names have to be on the disk before the old segments go."""
+        """The new segment is complete. The manifest has to allow it before a start could put it in place."""
         if not is_well or self._is_cancelled or self._cleaned is None:
             self._ended(False)
             return
         if not self._is_unchanged():
+            self._give_up()
+            return
+        self._log.allow_replacement(self._cleaned, self._groups[0][-1].end_offset, self._compaction.removed_end)
+        self._run(self._log, self._log.manifest.save, self._allowed)
+
+    def _allowed(self, is_well: bool) -> None:
+        """The names of the new segment have to be on the disk before the old segments go."""
+        if self._is_cancelled or self._cleaned is None:
+            self._ended(False)
+            return
+        if not is_well or not self._is_unchanged():
             self._give_up()
             return
         try:
@@ -282,7 +295,10 @@ class Cleaner:
             if candidate := self._find_candidate(opened, now_ms, limit):
                 memory = self._logs.settings.log_cleaner_dedupe_buffer_size
                 self._current = opened
-                self._cleaning = Cleaning(candidate, self._run, partial(self._ended, candidate), now_ms, memory)
+                # The copy of a move may have values whose tombstones it has yet to reach.
+                delay_ms = LONG_MAX if self._logs.is_moving(key) else self._logs.removal_delay_ms(key)
+                ended = partial(self._ended, candidate)
+                self._cleaning = Cleaning(candidate, self._run, ended, now_ms, memory, delay_ms)
                 self._cleaning.start()
                 return
         changed, self._changed = self._changed, {}

@@ -142,8 +142,15 @@ class Compaction:
         filesystem: FileSystem,
         now_ms: int,
         memory_bytes: int,
+        removal_delay_ms: int = 0,
     ) -> None:
-        """``segments`` are those from the start of the log to the last one that may be compacted, at ``end_offset``."""
+        """``segments`` are those from the start of the log to the last one that may be compacted, at ``end_offset``.
+
+        Tombstones and markers stay for ``removal_delay_ms`` after their delete horizon.
+        """
+        self.removed_end = 0
+        """The group that was cleaned last has lost tombstones or markers below this offset."""
+        self._removal_ms = now_ms - removal_delay_ms
         self.end_offset = first_dirty
         """Everything before this offset is compacted when the work is done."""
         self._directory = directory
@@ -200,12 +207,7 @@ class Compaction:
 
     def read_keys(self) -> None:
         """Find the last offset of each key in the new part of the log, as far as memory allows."""
-        aborted = [
-            entry
-            for source in self._sources
-            if source.segment.has_aborted
-            for entry in transaction_index.read(source.segment.path(TRANSACTION_INDEX))
-        ]
+        aborted = [entry for source in self._sources if source.segment.has_aborted for entry in _read_aborts(source)]
         aborted += self._aborted_later
         aborted.sort(key=lambda entry: entry.first_offset)
         self._transactions = Transactions(aborted)
@@ -266,7 +268,7 @@ class Compaction:
 
     def clean(self, group: Sequence[Source]) -> Segment:
         """Write what stays of some segments into a new one, whose files end in ``.cleaned``. Raises OSError."""
-        first = group[0].segment
+        first, self.removed_end = group[0].segment, 0
         out = _Output(self._directory, first, self._filesystem, self._config.index_interval_bytes)
         try:
             for source in group:
@@ -274,6 +276,10 @@ class Compaction:
                     kept = self._keep(header, batch, out)
                     if kept is not None:
                         out.append(kept)
+                    if self._is_due(header) and (
+                        kept is None or BatchHeader.at(kept).record_count < header.record_count
+                    ):
+                        self.removed_end = header.last_offset + 1
             out.close()
         except Exception:
             out.discard()
@@ -288,10 +294,14 @@ class Compaction:
         out.append(kept)
         return end
 
+    def _is_due(self, header: BatchHeader) -> bool:
+        """Whether the tombstones or the marker of a batch may go."""
+        return bool(header.attributes & HAS_DELETE_HORIZON) and header.base_timestamp <= self._removal_ms
+
     def _keep(self, header: BatchHeader, batch: bytes, out: _Output) -> Data | None:
         """What stays of a batch: all of it, a part, only its header, or None."""
         horizon = header.base_timestamp if header.attributes & HAS_DELETE_HORIZON else None
-        is_due = horizon is not None and horizon <= self._now_ms
+        is_due = self._is_due(header)
         may_be_empty = self._is_last_of_producer(header)
         if header.is_control:
             if header.record_count and read_marker(batch) is None:
@@ -394,9 +404,8 @@ class _Output:
         """Write the indexes and sync everything."""
         self._write()
         segment = self.segment
-        for entry in self.aborted:
-            transaction_index.append(segment.path(TRANSACTION_INDEX), entry, self._filesystem)
-            segment.has_aborted = True
+        if self.aborted:
+            segment.append_aborts(b"".join(map(transaction_index.encode, self.aborted)))
         segment.seal()
         segment.release()
         for path in segment.paths:
@@ -405,6 +414,16 @@ class _Output:
                 self._filesystem.sync_data(descriptor)
             finally:
                 self._filesystem.close(descriptor)
+
+
+def _read_aborts(source: Source) -> list[AbortedTransaction]:
+    """Without an entry, aborted values would replace committed ones for good."""
+    try:
+        return transaction_index.read(source.path.with_suffix(TRANSACTION_INDEX), source.segment.aborts)
+    except StorageError:
+        if source.path.exists():
+            raise
+        raise CompactionCancelledError from None
 
 
 def _uncompressed(header: BatchHeader, batch: bytes) -> Data:

@@ -6,7 +6,7 @@ import logging
 import os
 import re
 import threading
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -14,6 +14,7 @@ from corral.kafka.log.checkpoints import (
     CLEAN_SHUTDOWN,
     CLEANED_OFFSETS,
     HIGH_WATERMARKS,
+    KEEPS_MANIFESTS,
     META_PROPERTIES,
     RECOVERY_POINTS,
     START_OFFSETS,
@@ -25,12 +26,13 @@ from corral.kafka.log.checkpoints import (
     with_checksum,
 )
 from corral.kafka.log.dirs.integrity import BrokerStart, DirectoryIntegrity
+from corral.kafka.log.manifest import Manifests
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.log.recovery.loading import LastStop
 from corral.kafka.protocol.partitions import PartitionKey
 from corral.system.disk.filesystem import FileSystem, remove_if_present, replace_file, sync_path
 from corral.system.disk.lock import DirectoryLock
-from corral.system.errors import DiskError, StorageError
+from corral.system.errors import DiskError, StorageError, is_disk_full
 
 log = logging.getLogger(__name__)
 
@@ -84,6 +86,9 @@ class LogDirectory:
         self.logs: dict[PartitionKey, PartitionLog] = {}
         self.integrity: DirectoryIntegrity | None = None
         """Set by :meth:`begin_generation`."""
+        self.keeps_manifests = False
+        """Whether the checkpoints say that the manifests of all logs are current."""
+        self._manifests = Manifests.UNKNOWN
         self._formatted_id: str | None = None
         self._filesystem = filesystem
         self._lock: DirectoryLock | None = None
@@ -115,7 +120,7 @@ class LogDirectory:
         self._was_clean = marker.exists()
         self._was_broker_shutdown = is_broker_shutdown(marker)
         self._recovery_points = self._read(RECOVERY_POINTS)
-        self._start_offsets = self._read(START_OFFSETS)
+        self._read_start_offsets()
         self._high_watermarks = self._read(HIGH_WATERMARKS)
         self._cleaned_offsets = self._read(CLEANED_OFFSETS)
         self._recorded = self._start_offsets | self._high_watermarks | self._cleaned_offsets | self._recovery_points
@@ -158,13 +163,26 @@ class LogDirectory:
             with self._writing:
                 self.integrity.save(tuple(self.logs.items()))
 
+    def _read_start_offsets(self) -> None:
+        found = self._read_if_intact(START_OFFSETS)
+        self._start_offsets = found or {}
+        self.keeps_manifests = self._start_offsets.pop(KEEPS_MANIFESTS, None) is not None
+        path = self.path / START_OFFSETS
+        if self.keeps_manifests:
+            self._manifests = Manifests.KEPT
+        elif found is not None and path.exists() and path.stat().st_size:
+            self._manifests = Manifests.STALE
+
     def _read(self, name: str) -> dict[PartitionKey, int]:
+        return self._read_if_intact(name) or {}
+
+    def _read_if_intact(self, name: str) -> dict[PartitionKey, int] | None:
         try:
             return read_offsets(self.path / name)
         except StorageError as error:
             # Without it more is checked, or read again, than necessary.
             log.warning("%s; going on without it", error)
-            return {}
+            return None
 
     def last_stop(self, partition: PartitionKey) -> LastStop:
         """What is known of a partition's log before it is opened."""
@@ -175,6 +193,7 @@ class LogDirectory:
             has_recovery_points=bool(self._recovery_points),
             high_watermark=self._high_watermarks.get(partition, 0),
             compacted_end=self._cleaned_offsets.get(partition, 0),
+            manifests=self._manifests,
         )
 
     def restore(self, partition: PartitionKey, opened: PartitionLog) -> None:
@@ -199,12 +218,29 @@ class LogDirectory:
         with self._writing:
             logs = tuple(self.logs.items())
             self._recorded = {key: each.synced.recovery_start for key, each in logs}
-            starts = [(*key, each.start_offset) for key, each in logs if each.start_offset > each.first_stored_offset]
-            self._recorded_starts = {(topic, index): start for topic, index, start in starts}
+            self._write_starts(logs)
             self._write(RECOVERY_POINTS, [(*key, point) for key, point in self._recorded.items()])
-            self._write(START_OFFSETS, with_checksum(starts))
             self._write(HIGH_WATERMARKS, [(*key, each.high_watermark) for key, each in logs])
             self._write(CLEANED_OFFSETS, [(*key, each.compacted_end) for key, each in logs if each.compacted_end])
+
+    def adopt_logs(self) -> None:
+        """Write the first manifests of a directory, if there is space. It runs in a thread. Raises StorageError."""
+        try:
+            with self._writing:
+                self._write_starts(tuple(self.logs.items()))
+        except StorageError as error:
+            if not is_disk_full(error):
+                raise
+
+    def _write_starts(self, logs: Sequence[tuple[PartitionKey, PartitionLog]]) -> None:
+        """Write the manifests and the start offsets."""
+        is_complete = True
+        for _, each in logs:
+            is_complete &= each.manifest.save_if_space()
+        starts = [(*key, each.start_offset) for key, each in logs if each.start_offset > each.first_stored_offset]
+        self._recorded_starts = {(topic, index): start for topic, index, start in starts}
+        self.keeps_manifests |= is_complete
+        self._write(START_OFFSETS, with_checksum([*starts, (*KEEPS_MANIFESTS, 1)] if self.keeps_manifests else starts))
 
     def write_high_watermarks(self) -> None:
         """Write down how far each log is replicated. It may run in a thread. Raises StorageError."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from corral.kafka.log.files import LOG, OpenFiles
+from corral.kafka.log.manifest import mark_outdated
 from corral.kafka.log.recovery.checked_times import check_next
 from corral.kafka.log.recovery.gaps import find_intact_end
 from corral.kafka.log.retention import expired_segments, report_deletion
@@ -55,6 +56,7 @@ class ClosedLog:
         if not is_expired:
             return False
         report_deletion(expired_segments(self, now_ms, 1)[0])
+        mark_outdated(self.directory, filesystem)
         # The log file last: an index without it would look like a lost segment.
         for index in oldest.paths[1:]:
             filesystem.unlink(index)

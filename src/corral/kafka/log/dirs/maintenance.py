@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import logging
+from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.log.config import LONG_MAX
-from corral.kafka.log.dirs.directory import LogDirectory
+from corral.kafka.log.dirs.directory import LogDirectory, partition_of
 from corral.kafka.log.dirs.reserve import Reserve
 from corral.kafka.log.dirs.schedule import Schedule, Steps
-from corral.kafka.log.retention import retain
+from corral.kafka.log.retention import allow_retention, retain
 from corral.system.errors import StorageError, as_storage_error
 
 if TYPE_CHECKING:
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from corral.kafka.log.dirs.ports import Logs
     from corral.kafka.log.partition_log import PartitionLog
     from corral.kafka.log.trash import Trash
+    from corral.kafka.protocol.partitions import PartitionKey
     from corral.system.clock import Clock
 
 log = logging.getLogger(__name__)
@@ -44,6 +46,9 @@ class Maintenance:
         self._saving: dict[LogDirectory, list[Callable[[], None]]] = {}
         """Directories whose start offsets are being written, with the callers that need another write."""
         self._renewing: set[LogDirectory] = set()
+        self._preparing: set[PartitionLog] = set()
+        """Logs whose retention waits for their manifest."""
+        self._prepared: deque[PartitionLog] = deque()
         self._schedule = Schedule()
         self._loop: asyncio.AbstractEventLoop | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -66,6 +71,7 @@ class Maintenance:
             (self._flush_old, min(settings.log_flush_scheduler_interval_ms, _CHECK_MS), now_ms),
             (self._expire_producers, producers_ms, now_ms + producers_ms),
             (self._free_space, _CHECK_MS, now_ms),
+            (self._retain_prepared, _CHECK_MS, now_ms),
             (reload, _CHECK_MS, now_ms),
         ):
             self._schedule.add(begin, period_ms, first_ms)
@@ -176,6 +182,11 @@ class Maintenance:
             self._saving[directory] = []
             self._logs.run_in_thread(directory, directory.write_checkpoints, saved)
 
+    def save_manifest(self, opened: PartitionLog, done: Callable[[], None]) -> None:
+        """Commit the manifest of a log in a thread."""
+        if self._loop is not None:
+            self._logs.run_in_thread(self._logs.directory_of(opened), opened.manifest.commit, done)
+
     def _flush_old(self) -> Steps:
         """Keep ``flush.ms``."""
         if not self._context.has_flush_ms:
@@ -248,12 +259,31 @@ class Maintenance:
     def _retain(self) -> Steps:
         now_ms = self._clock.wall_ms()
         for key, opened in self._logs.managed():
-            while self._delete_expired(opened, now_ms) == _SEGMENTS_PER_STEP:
-                yield
-                if not self._logs.is_managed(key, opened):
-                    break
-            yield
+            yield from self._retain_log(key, opened, now_ms)
         yield from self._write(lambda each: self._context.set_aside.evict(each.path, self._context.filesystem))
+
+    def _prepare_retention(self, opened: PartitionLog) -> None:
+        def saved() -> None:
+            self._preparing.remove(opened)
+            self._prepared.append(opened)
+            self.hasten(self._retain_prepared)
+
+        if opened not in self._preparing:
+            self._preparing.add(opened)
+            self.save_manifest(opened, saved)
+
+    def _retain_prepared(self) -> Steps:
+        """Go on with the logs whose manifests allow the deletion now."""
+        while self._prepared:
+            opened = self._prepared.popleft()
+            key = partition_of(opened.directory.name)
+            if key is not None:
+                yield from self._retain_log(key, opened, self._clock.wall_ms())
+
+    def _retain_log(self, key: PartitionKey, opened: PartitionLog, now_ms: int) -> Steps:
+        while self._logs.is_managed(key, opened) and self._delete_expired(opened, now_ms) == _SEGMENTS_PER_STEP:
+            yield
+        yield
 
     def _delete_expired(self, opened: PartitionLog, now_ms: int) -> int:
         """One step of retention. Returns the number of deleted segments."""
@@ -261,6 +291,11 @@ class Maintenance:
         if opened.end_offset == opened.first_stored_offset:
             return 0
         try:
+            opened.check_timestamps()
+            allow_retention(opened, now_ms)
+            if opened.manifest.is_due:
+                self._prepare_retention(opened)
+                return 0
             count = retain(opened, now_ms, _SEGMENTS_PER_STEP)
         except (StorageError, OSError) as error:
             self._logs.log_failed(opened.directory, as_storage_error(error, opened.directory))

@@ -25,10 +25,12 @@ from corral.kafka.log.dirs.directory import (
 from corral.kafka.log.dirs.maintenance import Maintenance
 from corral.kafka.log.dirs.moves import Moves
 from corral.kafka.log.dirs.reloading import Reload
+from corral.kafka.log.dirs.reserve import Reserve
 from corral.kafka.log.dirs.schedule import Steps
 from corral.kafka.log.dirs.startup import KEPT, RecoveryProgress, scan
 from corral.kafka.log.dirs.timestamp_checker import TimestampChecker
 from corral.kafka.log.files import OpenFiles
+from corral.kafka.log.manifest import Manifests
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.log.recovery.gaps import mark_suspect
 from corral.kafka.log.recovery.loading import LastStop
@@ -103,6 +105,8 @@ class LogManager:
         """Called when ``full_directories`` has changed."""
         self.is_known: Callable[[str, int], bool] = lambda _topic, _partition: True
         """Whether the cluster has assigned a partition to this broker, and the settings of its topic are known."""
+        self.removal_delay_ms: Callable[[PartitionKey], int] = lambda _: 0
+        """How much longer compaction keeps tombstones and markers, because another replica may lack them."""
         self.on_closed: Callable[[PartitionLog], None] | None = None
         """Called when a log must not be used any more because it will be reloaded."""
         self.on_available: Callable[[], None] | None = None
@@ -213,12 +217,15 @@ class LogManager:
         for directory in self.directories:
             if directory.failure is None:
                 self._workers[directory] = self._machine.worker(f"logs in {directory.path.name}", loop)
+                if not directory.keeps_manifests:
+                    self.run_in_thread(directory, directory.adopt_logs, lambda: None)
             if any(opened.has_lost_records for opened in directory.logs.values()):
                 # The checkpoints have offsets that other records will get.
                 self.run_in_thread(directory, directory.write_high_watermarks, lambda: None)
         self._truncations = self._machine.worker("truncations", loop)
         self._context.run_aside = self._truncations.submit
         self._context.save_start = self._maintenance.save_start
+        self._context.save_manifest = self._maintenance.save_manifest
         self._context.sync_cut = self._maintenance.sync_cut
         worker = self._machine.worker("compaction", loop)
         cleaner: Cleaner = Cleaner(self, worker, self._machine.clock, lambda: self._maintenance.hasten(cleaner.choose))
@@ -379,7 +386,8 @@ class LogManager:
                         "%s belongs to an earlier topic with this name. It is kept as %s. %s", path, aside, KEPT
                     )
                     continue
-                last_stop = LastStop(start_offset=directory.last_stop(key).start_offset)
+                known = directory.last_stop(key)
+                last_stop = LastStop(start_offset=known.start_offset, manifests=known.manifests)
                 opened = self._open_log(directory, key, path, last_stop)
                 directory.restore(key, opened)
                 return opened
@@ -464,7 +472,7 @@ class LogManager:
             directory.forget(key)
             self._filesystem.rename(aside, path)
             self._filesystem.sync_directory(directory.path)
-            return self._open_log(directory, key, path, LastStop())
+            return self._open_log(directory, key, path, LastStop(manifests=Manifests.STALE))
 
     def _set_aside(self, key: PartitionKey, unused: PartitionLog, mark: str) -> Path:
         """Close a log, and give its directory a name that another one does not need."""
@@ -493,6 +501,19 @@ class LogManager:
             return False
         self.moves.begin(key, opened, directory)
         return True
+
+    def is_moving(self, key: PartitionKey) -> bool:
+        """Whether a log is being copied to another directory."""
+        return key in self.moves.running
+
+    def spare_bytes(self, opened: PartitionLog) -> int | None:
+        """How much a log can grow before its disk is short of space; None if the disk does not say."""
+        try:
+            reserve = Reserve(opened.directory.parent, self.settings.log_dir_reserve_bytes, self._filesystem)
+            is_known = self._filesystem.space(reserve.directory)[1]
+        except OSError:
+            return None
+        return reserve.free_bytes - 2 * reserve.size if is_known else None
 
     def directory_of(self, opened: PartitionLog) -> LogDirectory:
         """The directory that a log is in."""

@@ -37,6 +37,7 @@ class Reload:
         """Recover the log. It runs in a thread, and can be repeated. Raises DiskError."""
         closed = self.closed
         last_stop = LastStop(False, closed.synced.recovery_start, closed.start_offset, has_recovery_points=True)
+        closed.manifest.save_if_space()
         try:
             opened = PartitionLog.open(
                 closed.directory, closed.config, now_ms=now_ms, context=context, last_stop=last_stop

@@ -7,7 +7,7 @@ only the log still knows.
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import islice, zip_longest
 from pathlib import Path
 from typing import Final
@@ -82,10 +82,10 @@ def load_producers(
     for segment in checked:
         if segment.has_aborted:
             remove_if_present(segment.path(TRANSACTION_INDEX), filesystem)
-            segment.has_aborted = False
+            segment.note_aborts(transaction_index.EMPTY)
     replayed = from_offset(segments, offset)
     for segment, following in zip_longest(replayed, replayed[1:]):
-        _replay(segment, producers, offset, filesystem, is_checked=segment in checked)
+        _replay(segment, producers, offset, is_checked=segment in checked)
         if following is not None and segment.find(following.base_offset - 1) is not None:
             # As after a roll: a truncation replays from here, and a start learns where the segment has ended.
             path = directory / file_name(following.base_offset, PRODUCER_SNAPSHOT)
@@ -93,12 +93,12 @@ def load_producers(
     return producers
 
 
-def producers_after(segment: Segment, filesystem: FileSystem) -> Producers | None:
+def producers_after(segment: Segment) -> Producers | None:
     """The producers at the end of a segment; None without the snapshot of its start. It changes no file."""
     path = segment.path(PRODUCER_SNAPSHOT)
     try:
         producers = producer_snapshot.read(path) if segment.base_offset else Producers()
-        _replay(segment, producers, segment.base_offset, filesystem, is_checked=False)
+        _replay(segment, producers, segment.base_offset, is_checked=False)
     except (StorageError, OSError):
         return None
     finally:
@@ -113,7 +113,14 @@ def remove_snapshots_after(directory: Path, offset: int, filesystem: FileSystem)
             remove_if_present(directory / file_name(taken_at, PRODUCER_SNAPSHOT), filesystem)
 
 
-def _replay(segment: Segment, producers: Producers, offset: int, filesystem: FileSystem, *, is_checked: bool) -> None:
+def _replay(segment: Segment, producers: Producers, offset: int, *, is_checked: bool) -> None:
+    for entries in replay_batches(segment, producers, offset):
+        if entries and is_checked:
+            segment.append_aborts(entries)
+
+
+def replay_batches(segment: Segment, producers: Producers, offset: int) -> Iterator[bytes]:
+    """Note the batches from an offset on, and yield their entries of the transaction index. Raises StorageError."""
     found = segment.find(offset)
     position = found[0] if found else segment.size
     while position < segment.size:
@@ -123,9 +130,7 @@ def _replay(segment: Segment, producers: Producers, offset: int, filesystem: Fil
             position, entries = NATIVE.replay_producers(producers, Producer, descriptor, start, segment.size)
         if position == start:
             position, entries = _replay_in_python(segment, producers, start)
-        if entries and is_checked:
-            transaction_index.append_encoded(segment.path(TRANSACTION_INDEX), entries, filesystem)
-            segment.has_aborted = True
+        yield entries
 
 
 def _replay_in_python(segment: Segment, producers: Producers, start: int) -> tuple[int, bytes]:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import struct
+import zlib
 from bisect import bisect_left
 from collections.abc import Iterator
 from pathlib import Path
@@ -30,38 +31,73 @@ class AbortedTransaction(NamedTuple):
     """Up to where the log was stable after the abort."""
 
 
-def read(path: Path) -> list[AbortedTransaction]:
-    """All entries; none if there is no file. Raises StorageError if the file is damaged."""
+class Digest(NamedTuple):
+    """The size and the CRC-32 of an index. Nothing in the file itself shows that entries are missing."""
+
+    size: int = 0
+    checksum: int = 0
+
+    def extended(self, entries: bytes) -> Digest:
+        """The digest after more entries were appended."""
+        return Digest(self.size + len(entries), zlib.crc32(entries, self.checksum))
+
+
+EMPTY: Final = Digest()
+_CHANGED: Final = "the transaction index was changed or removed while the broker ran. A restart builds it again"
+
+
+def read_bytes(path: Path) -> bytes:
+    """The content of an index; empty if there is no file. Raises DiskError."""
     try:
-        data = path.read_bytes()
+        return path.read_bytes()
     except FileNotFoundError:
-        return []
+        return b""
     except OSError as error:
         raise DiskError("read the transaction index", error, path) from error
-    return _decode(data, path)
 
 
-def read_from(path: Path, offset: int) -> Iterator[AbortedTransaction]:
-    """The entries whose markers are at an offset or later. Each Fetch asks, so it reads only what it needs."""
+def digest_of(path: Path) -> Digest:
+    """Raises DiskError."""
+    return EMPTY.extended(read_bytes(path))
+
+
+def read(path: Path, expected: Digest | None = None) -> list[AbortedTransaction]:
+    """All entries; none if there is no file. Raises StorageError if the file is damaged, or not as ``expected``."""
+    data = read_bytes(path)
+    if expected is not None and EMPTY.extended(data) != expected:
+        raise StorageError(_CHANGED, path)
+    return decode(data, path)
+
+
+def read_from(path: Path, offset: int, expected: Digest = EMPTY) -> Iterator[AbortedTransaction]:
+    """The entries whose markers are at an offset or later. Each Fetch asks, so it reads only what it needs.
+
+    Raises StorageError if the file is damaged, or shorter than ``expected``.
+    """
     cold_reads.before_open(path)
     try:
         with path.open("rb", buffering=0) as file:
+            size = os.fstat(file.fileno()).st_size
+            if size < expected.size:
+                raise StorageError(_CHANGED, path)
 
             def entries(first: int, count: int) -> list[AbortedTransaction]:
-                return _decode(cold_reads.pread(file.fileno(), count * _ENTRY.size, first * _ENTRY.size, path), path)
+                return decode(cold_reads.pread(file.fileno(), count * _ENTRY.size, first * _ENTRY.size, path), path)
 
             # An incomplete entry counts, so that it is noticed.
-            indexes = range(-(-os.fstat(file.fileno()).st_size // _ENTRY.size))
+            indexes = range(-(-size // _ENTRY.size))
             start = bisect_left(indexes, offset, key=lambda index: entries(index, 1)[0].last_offset)
             for first in indexes[start::_READ_ENTRIES]:
                 yield from entries(first, _READ_ENTRIES)
     except FileNotFoundError:
-        return
+        if expected.size:
+            raise StorageError(_CHANGED, path) from None
     except OSError as error:
         raise DiskError("read the transaction index", error, path) from error
 
 
-def _decode(data: bytes, path: Path) -> list[AbortedTransaction]:
+def decode(data: bytes, path: Path) -> list[AbortedTransaction]:
+    """The entries in the content of a file. Raises StorageError."""
     if len(data) % _ENTRY.size:
         raise StorageError("the transaction index ends within an entry", path)
     entries = list(_ENTRY.iter_unpack(data))
@@ -95,9 +131,9 @@ def append_encoded(path: Path, entries: bytes, filesystem: FileSystem) -> None:
         raise DiskError("write the transaction index", error, path) from error
 
 
-def truncate(path: Path, offset: int, filesystem: FileSystem) -> bool:
-    """Remove the transactions whose abort markers are at this offset or later. Returns whether others are left."""
-    entries = read(path)
+def truncate(path: Path, offset: int, filesystem: FileSystem, expected: Digest | None = None) -> Digest:
+    """Remove the transactions whose abort markers are at this offset or later. Returns the digest of the others."""
+    entries = read(path, expected)
     kept = sum(each.last_offset < offset for each in entries)
     if not kept:
         remove_if_present(path, filesystem)
@@ -110,4 +146,4 @@ def truncate(path: Path, offset: int, filesystem: FileSystem) -> bool:
                 filesystem.close(descriptor)
         except OSError as error:
             raise DiskError("shorten the transaction index", error, path) from error
-    return kept > 0
+    return EMPTY.extended(b"".join(map(encode, entries[:kept])))

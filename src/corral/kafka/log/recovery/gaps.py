@@ -95,7 +95,6 @@ def find_gaps(
             if end < limit and (not is_whole or (is_closed and is_missing)):
                 yield end, limit
         limit = segment.base_offset
-    yield from ((lost, limit) for lost in evidence.lost_segments if lost < limit)
     yield from ((offset, NO_OFFSET) for offset in evidence.wrong_headers)
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 import re
-from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from itertools import zip_longest
@@ -29,10 +28,11 @@ from corral.kafka.log.files import (
 )
 from corral.kafka.log.leader_epochs import FILE as EPOCHS
 from corral.kafka.log.leader_epochs import UNDEFINED, LeaderEpochs
-from corral.kafka.log.producer_state import transaction_index
+from corral.kafka.log.manifest import Entry, Manifest, ManifestFile, Manifests
 from corral.kafka.log.producer_state.producers import Producers
 from corral.kafka.log.producer_state.replay import from_offset, load_producers
-from corral.kafka.log.recovery import checked_times, gaps, unfinished
+from corral.kafka.log.recovery import aborts, checked_times, gaps, unfinished
+from corral.kafka.log.recovery.differences import Differences, compare
 from corral.kafka.log.segment import Segment
 from corral.kafka.log.set_aside import ENDINGS, Kind, copy_durably, unused_name
 from corral.kafka.records.batch import CRC_START, HEADER_BYTES, BatchHeader
@@ -59,8 +59,10 @@ class LoadedLog:
     producers: Producers
     start_offset: int
     end_offset: int
+    manifest: ManifestFile
     has_lost_records: bool = False
     gap_offset: int | None = None
+    lost_head_end: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +81,7 @@ class LastStop:
     """Compaction may have left gaps below this offset."""
     verify_bytes: int = 0
     """How much of the newest records is verified although it was synced."""
+    manifests: Manifests = Manifests.UNKNOWN
 
 
 def load(
@@ -150,7 +153,12 @@ class _Loading:
         if loaded.end_offset < known_end:
             log.warning("%s: the log ends at %d, but it had reached %d", self._directory, loaded.end_offset, known_end)
             self._has_lost_records = True
-        loaded.has_lost_records = self._has_lost_records or self.has_set_aside or loaded.gap_offset is not None
+        is_incomplete = loaded.gap_offset is not None or bool(loaded.lost_head_end)
+        loaded.has_lost_records = self._has_lost_records or self.has_set_aside or is_incomplete
+        if loaded.has_lost_records:
+            # An old copy of a segment may be from another source.
+            loaded.manifest.update(loaded.manifest.content._replace(source_id=0))
+            loaded.manifest.save_if_space()
         return loaded
 
     def _load(self, last_stop: LastStop) -> LoadedLog:
@@ -158,7 +166,13 @@ class _Loading:
         self.set_aside.update(self._directory / name for name in sizes if name.endswith(ENDINGS))
         self._check_topic_id()
         lost = self._without_lost_end(sizes, lost)
+        manifest = ManifestFile.read(self._directory, self._filesystem, last_stop.manifests)
+        differences = self._compare(manifest.content, sizes, last_stop)
         segments = self._open_segments(sizes, last_stop.start_offset)
+        for _ in differences.emptied:
+            self._delete(segments.pop(0))
+        # Segments of unknown origin are read for their transactions if that is cheap, or their indexes were removed.
+        reads_unknown = sum(each.size for each in segments) <= max(last_stop.verify_bytes, _CHUNK_BYTES)
         unchecked = [] if last_stop.is_clean else from_offset(segments, last_stop.recovery_point)
         # Old segments may be from a time when the topic was compacted.
         self._may_have_gaps |= not last_stop.has_recovery_points
@@ -170,6 +184,7 @@ class _Loading:
             if segment not in unchecked and not _has_indexes(segment, is_active=segment is segments[-1]):
                 log.warning("%s: building the indexes again", segment.path(LOG))
                 self._build_indexes(segment)
+                reads_unknown = True
         try:
             end = self._find_end(segments[-1], last_stop.recovery_point if last_stop.is_clean else 0)
         except DiskError:
@@ -180,13 +195,14 @@ class _Loading:
             unchecked = segments[-1:]
             end = self._find_end(segments[-1])
         epochs, has_epochs = self._load_epochs(sizes, end)
-        start = max(last_stop.start_offset, segments[0].base_offset)
+        first = segments[0].base_offset
+        start = max(last_stop.start_offset, min(first, manifest.content.start_offset, *lost))
         if end < start:
             log.warning("%s: the log ends at %d, before its start %d: it is empty now", self._directory, end, start)
             for segment in segments:
                 self._delete(segment)
             segments = [self._create(start)]
-            end = start
+            first = end = start
             sizes = {name: size for name, size in sizes.items() if name == gaps.FILE}
             self._has_lost_records = True
         checked = [each for each in segments if each in unchecked]
@@ -197,13 +213,58 @@ class _Loading:
         never_compacted = max(last_stop.compacted_end, self._synced_end)
         ends.update(each.base_offset for each in segments if each.base_offset > never_compacted)
         known = gaps.KnownDamage.read(self._directory) if gaps.FILE in sizes else gaps.KnownDamage()
+        if has_epochs and self._lacks_epochs(epochs, checked):
+            unchecked = from_offset(segments, epochs.entries[-1][1] if epochs.entries else 0)
         wrong = self._update_epochs(epochs, segments, None if has_epochs else segments[0], unchecked, start, end)
         wrong += self._unconfirmed_skip(segments[-1], last_stop, end)
-        gap_offset = self._find_gap(segments, checked, gaps.Evidence(lost, ends, wrong), known, last_stop, end)
+        ends.update(after for _, after in differences.ranges)
+        evidence = gaps.Evidence({offset for offset in lost if offset > first}, ends, wrong)
+        gap_offset = self._find_gap(segments, checked, evidence, differences, known, last_stop, end)
+        synced = [each for each in segments if each not in checked]
+        doubtful = aborts.find_doubtful(synced, differences.manifest, reads_unknown=reads_unknown)
+        compacted_end = LONG_MAX if self._is_compacted else last_stop.compacted_end
+        aborts.rebuild(synced, doubtful, compacted_end, self._filesystem, self._progress)
+        self._update_manifest(manifest, segments, checked, start)
         unfinished.remove_indexes(self._directory, lost, self._filesystem)
         producers = load_producers(self._directory, segments, snapshots, end, self._filesystem, checked)
         checked_times.restore(self._directory, segments, end, self._filesystem)
-        return LoadedLog(segments, epochs, producers, start, end, gap_offset=gap_offset)
+        lost_head_end = first if start < first else 0
+        return LoadedLog(segments, epochs, producers, start, end, manifest, False, gap_offset, lost_head_end)
+
+    # The manifest
+
+    def _compare(self, manifest: Manifest, sizes: dict[str, int], last_stop: LastStop) -> Differences:
+        log_sizes = {int(name[:20]): size for name, size in sizes.items() if name.endswith(LOG)}
+        found = compare(manifest, log_sizes, last_stop.recovery_point, is_clean=last_stop.is_clean)
+        for base_offset, _ in found.ranges:
+            log.warning("%s is not as this broker has left it", self._directory / file_name(base_offset, LOG))
+        if found.has_lost_end:
+            log.warning("%s: the newest segment is missing or too short", self._directory)
+        self._has_lost_records |= found.has_lost_end
+        return found
+
+    def _update_manifest(self, file: ManifestFile, segments: list[Segment], checked: list[Segment], start: int) -> None:
+        """List the files as they are now. Gaps are noted by then."""
+        before, first, active = file.content, segments[0].base_offset, segments[-1]
+        if start < first:
+            log.error(
+                "%s: the oldest segments are missing, offsets %d to %d. If another replica has them, the log is "
+                "copied again",
+                *(self._directory, start, first - 1),
+            )
+        content = before._replace(
+            start_offset=min(start, first),
+            has_lost_head=start < first,
+            segments=(),
+            closed_end=0,
+            active=Entry.of(active) if active.size and not checked else None,
+            rewritten=None,
+        ).with_closed(segments, (checked or [active])[0].base_offset)
+        # The next truncation only withdraws what the manifest in memory lists.
+        is_weaker = before.closed_end > content.closed_end or not set(before.segments) <= set(content.segments)
+        file.update(content)
+        if (is_weaker or start < first) and not file.is_saved:
+            file.save_if_space()
 
     # Damage before the recovery point
 
@@ -245,18 +306,16 @@ class _Loading:
         segments: list[Segment],
         checked: list[Segment],
         evidence: gaps.Evidence,
+        differences: Differences,
         known: gaps.KnownDamage,
         last_stop: LastStop,
         end: int,
     ) -> int | None:
-        """The first offset that is missing or damaged. Raises StorageError for a damaged transaction index."""
-        for segment in segments:
-            if segment.has_aborted and segment not in checked:
-                read = transaction_index.read_from(segment.path(TRANSACTION_INDEX), 0 if known.is_suspect else end)
-                deque(read, maxlen=0)
+        """The first offset that is missing or damaged."""
         verify_bytes = LONG_MAX if known.is_suspect else last_stop.verify_bytes
-        found = gaps.find_gaps(segments, set(checked), evidence, verify_bytes, self._index_interval)
+        found = list(gaps.find_gaps(segments, set(checked), evidence, verify_bytes, self._index_interval))
         offsets = [first for first, after in found if first >= known.accepted_end and after > last_stop.start_offset]
+        offsets += differences.gap_offsets(found, last_stop.start_offset)
         self._has_lost_records |= bool(offsets)
         first = min((each for each in (*offsets, known.gap_offset) if each is not None and each < end), default=None)
         if first is not None:
@@ -447,6 +506,12 @@ class _Loading:
                 return epochs, True
             log.warning("%s is ahead of the last batch; finding the leader epochs in the log", self._directory / EPOCHS)
         return LeaderEpochs.none(self._directory, self._filesystem), False
+
+    def _lacks_epochs(self, epochs: LeaderEpochs, checked: list[Segment]) -> bool:
+        """Whether the file may be an old copy: a synced batch has a newer epoch than any in it."""
+        first = next((header for segment in checked for _, header in segment.headers()), None)
+        epoch = self._last_batch_epoch if first is None else first.leader_epoch
+        return epoch > (UNDEFINED if epochs.latest is None else epochs.latest)
 
     def _update_epochs(
         self,

@@ -1,0 +1,62 @@
+"""Compares the files that a start finds with the log's manifest."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from itertools import pairwise
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Mapping
+
+    from corral.kafka.log.manifest import Manifest
+
+
+class Differences(NamedTuple):
+    """What has happened to the segments since the broker listed them."""
+
+    manifest: Manifest
+    """The manifest as far as it applies."""
+    ranges: list[tuple[int, int]]
+    """The base offset and the end of each segment that is missing, has another size, or should not be there."""
+    emptied: list[int]
+    """The base offsets of the oldest segments, if their files are there and have lost all records."""
+    has_lost_end: bool
+
+    def gap_offsets(self, gaps: Collection[tuple[int, int]], start_offset: int) -> list[int]:
+        """Where each range stops being intact. Without a gap that its batches show, none of it is."""
+        return [
+            min((first for first, after in gaps if first < end and after > base), default=base)
+            for base, end in self.ranges
+            if end > start_offset
+        ]
+
+
+def compare(manifest: Manifest, sizes: Mapping[int, int], recovery_point: int, *, is_clean: bool) -> Differences:
+    """``sizes`` has the size of each log file, by its base offset."""
+    bases = sorted(sizes)
+    if manifest.rewritten is not None:
+        new, end = manifest.rewritten
+        is_done = sizes.get(new.base_offset) == new.size and not any(new.base_offset < base < end for base in bases)
+        manifest = manifest.after_rewrite() if is_done else manifest._replace(rewritten=None)
+    if bisect_right(bases, manifest.closed_end) < bisect_right(bases, recovery_point):
+        # The checkpoints are written after the manifest, so this one is an old copy.
+        return Differences(manifest.ending_at(0), [], [], has_lost_end=False)
+    entries = [each for each in manifest.segments if each.base_offset >= manifest.start_offset]
+    listed = {each.base_offset: each.size for each in entries}
+    emptied = []
+    while len(bases) > 1 and not sizes[bases[0]] and listed.get(bases[0]):
+        emptied.append(bases.pop(0))
+    first, last = (bases[0], bases[-1]) if bases else (0, -1)
+    known = sorted({*listed, *bases, manifest.closed_end})
+    ranges = [
+        (base, end)
+        for base, end in pairwise(known)
+        if entries
+        and max(first, entries[0].base_offset) <= base < min(last, manifest.closed_end)
+        and sizes.get(base, 0) != listed.get(base, 0)
+    ]
+    active = manifest.active if is_clean else None
+    is_current = active is not None and active.base_offset >= max(manifest.closed_end, manifest.start_offset)
+    is_short = active is not None and is_current and sizes.get(active.base_offset, 0) < active.size
+    return Differences(manifest, ranges, emptied, has_lost_end=is_short or 0 < manifest.closed_end > last)

@@ -1,0 +1,305 @@
+"""A start notices the files that an operator has removed, emptied or replaced, and nothing that the broker did."""
+
+import os
+import random
+import shutil
+from pathlib import Path
+
+import pytest
+
+from corral.kafka.log.checkpoints import START_OFFSETS
+from corral.kafka.log.config import LogConfig
+from corral.kafka.log.dirs.early_retention import ClosedLog
+from corral.kafka.log.manifest import FILE, Manifest
+from corral.kafka.log.partition_log import Origin
+from corral.kafka.log.recovery import aborts
+from corral.kafka.log.retention import retain
+from corral.kafka.log.truncation import Truncation
+from corral.kafka.records.batch import TRANSACTIONAL
+from corral.simulation.world.disk import Disk, PowerLostError
+from corral.system.disk.filesystem import REAL
+from corral.system.errors import StorageError
+from corral.system.host import Machine
+from tests.support.kafka.compaction import compact
+from tests.support.kafka.log_manager import TOPIC_ID, opened
+from tests.support.kafka.record_batches import batch, marker
+
+PLAIN = LogConfig(segment_bytes=160, retention_ms=-1)
+COMPACTED = LogConfig(segment_bytes=160, cleanup_policy=("compact",))
+LARGE = LogConfig(segment_bytes=620, retention_ms=-1)
+
+
+def start(directory, config, **options):
+    manager = opened(directory, config_of=lambda _: config, **options)
+    return manager, manager.get_or_create("t", 0, TOPIC_ID)
+
+
+def put(log, keys):
+    for key in keys:
+        log.append(batch(b"v", key=b"%d" % key), leader_epoch=0, now_ms=0)
+    log.advance_high_watermark(log.end_offset)
+
+
+def write(directory, config=PLAIN):
+    """Ten records, two in each segment."""
+    manager, log = start(directory, config)
+    put(log, range(10))
+    manager.close()
+
+
+def findings(directory, config=PLAIN):
+    manager, log = start(directory, config)
+    manager.close()
+    return log.lost_head_end, log.gap_offset, log.has_lost_records
+
+
+def files(directory: Path, offset: int, ending: str = "*"):
+    return list((directory / "t-0").glob(f"{offset:020d}.{ending}"))
+
+
+def remove(paths):
+    for path in paths:
+        path.unlink()
+
+
+def empty(paths):
+    for path in paths:
+        path.write_bytes(b"")
+
+
+NOTHING = (0, None, False)
+
+
+@pytest.mark.parametrize("config", [PLAIN, COMPACTED], ids=["plain", "compacted"])
+@pytest.mark.parametrize("ending", ["*", "log"])
+@pytest.mark.parametrize("step", [remove, empty])
+@pytest.mark.parametrize(("offset", "found"), [(0, (2, None, True)), (4, (0, 4, True)), (8, (0, None, True))])
+def test_a_lost_segment_is_noticed_without_checkpoints(tmp_path, config, ending, step, offset, found):
+    write(tmp_path, config)
+    step(files(tmp_path, offset, ending))
+    remove(tmp_path.glob("*-checkpoint"))
+    assert findings(tmp_path, config) == found
+    assert findings(tmp_path, config)[:2] == found[:2]
+
+
+@pytest.mark.parametrize("step", [remove, empty])
+def test_a_lost_manifest_hides_no_lost_head(tmp_path, step):
+    write(tmp_path)
+    step([tmp_path / "t-0" / FILE])
+    assert findings(tmp_path) == NOTHING
+    step([tmp_path / "t-0" / FILE])
+    remove(files(tmp_path, 0))
+    assert findings(tmp_path) == (2, None, True)
+
+
+def test_a_copy_from_before_a_compaction_is_noticed(tmp_path):
+    write(tmp_path, COMPACTED)
+    old = {path: path.read_bytes() for path in files(tmp_path, 4)}
+    manager, log = start(tmp_path, COMPACTED)
+    put(log, [4])
+    compact(log)
+    manager.close()
+    assert findings(tmp_path, COMPACTED) == NOTHING
+    for path, content in old.items():
+        path.write_bytes(content)
+    assert findings(tmp_path, COMPACTED) == (0, 4, True)
+
+
+def test_an_old_manifest_is_no_loss(tmp_path):
+    write(tmp_path, COMPACTED)
+    old = (tmp_path / "t-0" / FILE).read_bytes()
+    manager, log = start(tmp_path, COMPACTED)
+    put(log, [4, 5, 6])
+    compact(log)
+    manager.close()
+    (tmp_path / "t-0" / FILE).write_bytes(old)
+    assert findings(tmp_path, COMPACTED) == NOTHING
+
+
+@pytest.mark.parametrize("has_manifest", [True, False], ids=["downgrade", "upgrade"])
+def test_what_another_version_has_deleted_is_unknown(tmp_path, has_manifest):
+    write(tmp_path)
+    remove(files(tmp_path, 0) + ([] if has_manifest else [tmp_path / "t-0" / FILE]))
+    (tmp_path / START_OFFSETS).write_text("0\n0\n")
+    assert findings(tmp_path) == NOTHING
+    remove(files(tmp_path, 2))
+    assert findings(tmp_path) == (4, None, True)
+
+
+def test_a_manifest_of_a_later_version_says_nothing(monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr("corral.kafka.log.manifest._VERSION", 2)
+        later = Manifest(closed_end=5).encode()
+    assert Manifest.decode(later) == Manifest().without_segments()
+
+
+def test_retention_before_a_start_is_no_loss(tmp_path):
+    write(tmp_path)
+    assert ClosedLog(tmp_path / "t-0", LogConfig(retention_ms=1), 0, 10).delete_oldest(REAL, 10**6)
+    assert findings(tmp_path) == NOTHING
+
+
+def test_retention_on_a_full_disk_is_no_loss(tmp_path):
+    own_disk = disk_in(tmp_path)
+    write(tmp_path / "logs")
+    manager, log = start(tmp_path / "logs", PLAIN, machine=Machine(filesystem=own_disk))
+    own_disk.limit(tmp_path / "logs", 0)
+    log.delete_segments(list(log.segments[:2]))
+    manager.abandon()
+    assert findings(tmp_path / "logs") == NOTHING
+
+
+def disk_in(directory, seed=0):
+    def crash(_):
+        disk.process_dies()
+        disk.lose_power()
+
+    disk = Disk(directory / f"attic-{seed}", random.Random(seed), crash)
+    return disk
+
+
+def delete_old(log):
+    log.delete_before(4)
+    retain(log, 0)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("change", [delete_old, compact, lambda log: log.restart_at(20)])
+def test_a_power_failure_in_a_change_is_no_loss(tmp_path, change):
+    manager, log = start(tmp_path / "before", COMPACTED)
+    put(log, [0, 1, 2, 3, 1, 2])
+    manager.close()
+    for calls in range(1, 200):
+        directory = shutil.copytree(tmp_path / "before", tmp_path / str(calls))
+        own_disk = disk_in(tmp_path, calls)
+        manager, log = start(directory, COMPACTED, machine=Machine(filesystem=own_disk))
+        own_disk.crash_after(calls)
+        try:
+            change(log)
+        except PowerLostError:
+            manager.directories[0].close()
+        else:
+            break
+        assert findings(directory, COMPACTED)[:2] == (0, None), calls
+    assert 5 < calls < 199
+
+
+# Transaction indexes
+
+
+def transact(log, results):
+    """Two producers overlap, so that transactions span segments."""
+    for number, commits in enumerate(results):
+        for producer in (7, 8):
+            fields = {"producer_id": producer, "producer_epoch": number, "base_sequence": 0}
+            log.append(batch(b"v", key=b"%d" % number, attributes=TRANSACTIONAL, **fields), leader_epoch=0, now_ms=0)
+        for producer, commit in ((7, commits), (8, False)):
+            end = marker(commit=commit, producer=producer, epoch=number)
+            log.append(end, leader_epoch=0, now_ms=0, origin=Origin.COORDINATOR)
+    log.advance_high_watermark(log.end_offset)
+
+
+def with_transactions(directory, config=LARGE):
+    manager, log = start(directory, config)
+    put(log, range(3))
+    transact(log, [True, False, False, True, False, False, False])
+    aborted = log.aborted_transactions(0, log.end_offset)
+    manager.close()
+    return aborted
+
+
+def aborted_after_start(directory, config=LARGE):
+    manager, log = start(directory, config)
+    aborted = log.aborted_transactions(0, log.end_offset)
+    manager.close()
+    assert not log.has_lost_records
+    return aborted
+
+
+def cut(paths):
+    for path in paths:
+        os.truncate(path, path.stat().st_size - 34)
+
+
+def tear(paths):
+    for path in paths:
+        os.truncate(path, path.stat().st_size - 5)
+
+
+def flip(paths):
+    for path in paths:
+        content = path.read_bytes()
+        path.write_bytes(content[:9] + b"\x63" + content[10:])
+
+
+@pytest.mark.parametrize("has_manifest", [True, False], ids=["own", "foreign"])
+@pytest.mark.parametrize("step", [remove, empty, cut, tear, flip])
+def test_a_wrong_transaction_index_is_built_again(tmp_path, step, has_manifest):
+    aborted = with_transactions(tmp_path)
+    indexes = {path: path.read_bytes() for path in sorted(tmp_path.glob("t-0/*.txnindex"))}
+    assert (len(aborted), len(indexes)) == (12, 4)
+    for paths in (*([path] for path in indexes), list(indexes)):
+        step(paths)
+        if not has_manifest:
+            (tmp_path / START_OFFSETS).write_text("0\n0\n")
+        assert aborted_after_start(tmp_path) == aborted
+        assert {path: path.read_bytes() for path in indexes} == indexes
+
+
+@pytest.mark.parametrize("patterns", [["*index"], ["*index", "*.snapshot", FILE]], ids=str)
+def test_all_indexes_are_built_together(tmp_path, patterns):
+    aborted = with_transactions(tmp_path)
+    for pattern in patterns:
+        remove(tmp_path.glob(f"t-0/{pattern}"))
+    assert aborted_after_start(tmp_path) == aborted
+
+
+def test_after_a_compaction_only_markers_with_records_get_entries(tmp_path):
+    config = LogConfig(segment_bytes=620, cleanup_policy=("compact",))
+    with_transactions(tmp_path, config)
+    manager, log = start(tmp_path, config)
+    compact(log)
+    manager.close()
+    remove(tmp_path.glob("t-0/*.txnindex"))
+    # The last batch of each producer has kept its header.
+    assert aborted_after_start(tmp_path, config) == [(7, 27), (8, 28)]
+
+
+def test_a_clean_start_reads_no_batches_for_transactions(tmp_path, monkeypatch):
+    aborted = with_transactions(tmp_path)
+    monkeypatch.setattr(aborts, "replay_batches", None)
+    assert aborted_after_start(tmp_path) == aborted
+
+
+def test_an_index_that_goes_while_the_broker_runs_is_not_trusted(tmp_path):
+    config = LogConfig(segment_bytes=620, cleanup_policy=("compact",))
+    aborted = with_transactions(tmp_path, config)
+    manager, log = start(tmp_path, config)
+    remove(sorted(tmp_path.glob("t-0/*.txnindex"))[:1])
+    with pytest.raises(StorageError, match="changed or removed"):
+        log.aborted_transactions(0, log.end_offset)
+    with pytest.raises(StorageError, match="changed or removed"):
+        compact(log)
+    manager.close()
+    assert aborted_after_start(tmp_path, config) == aborted
+
+
+def test_an_empty_log_that_begins_later_is_synced(tmp_path):
+    manager, log = start(tmp_path, LogConfig(flush_messages=1))
+    Truncation(log, 17, "the leader's log begins there", lambda _: None).start()
+    assert log.acknowledged_end == 17
+    manager.close()
+
+
+def test_an_old_list_of_leader_epochs_is_completed(tmp_path):
+    write(tmp_path)
+    path = tmp_path / "t-0" / "leader-epoch-checkpoint"
+    old = path.read_bytes()
+    manager, log = start(tmp_path, PLAIN)
+    for epoch in (3, 3, 3, 5, 5):
+        log.append(batch(b"v"), leader_epoch=epoch, now_ms=0)
+    manager.close()
+    path.write_bytes(old)
+    manager, log = start(tmp_path, PLAIN)
+    assert log.leader_epochs.entries == [(0, 0), (3, 10), (5, 13)]
+    manager.close()

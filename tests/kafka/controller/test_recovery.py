@@ -9,13 +9,17 @@ UNKNOWN, PREFIX, LIKELY, COMPLETE = Integrity
 
 
 def report(text):
-    """A dot is a record that retention has deleted, a dash a compacted one, and a bar the high watermark."""
-    records = text.replace("|", "")
+    """A dot is a record that retention has deleted, a dash a compacted one, and a bar the high watermark.
+
+    A question mark is a record whose file is gone.
+    """
+    records = text.replace("|", "").replace("?", ".")
     epochs = sorted(set(records) - {".", "-"})
     return LogReport(
         start_offset=records.count("."),
         high_watermark=max(text.find("|"), records.count(".")),
         end_offset=len(records),
+        has_lost_head="?" in text,
         epochs=list(map(int, epochs)),
         epoch_start_offsets=[records.index(epoch) for epoch in epochs],
     )
@@ -36,6 +40,9 @@ CASES = {
     "or was copied after a compaction": ([(PREFIX, "0"), (UNKNOWN, "011"), (UNKNOWN, "--12")], (2,), False),
     "which can remove a whole epoch": ([(PREFIX, "01"), (UNKNOWN, "0-2|")], (1,), False),
     "a log that retention has emptied is not short": ([(PREFIX, "11"), (PREFIX, "...")], (1,), False),
+    "a log without its head is not in sync": ([(PREFIX, "?1"), (PREFIX, "11")], (1,), False),
+    "nor does it win against proof": ([(PREFIX, "?1|1"), (LIKELY, "11"), (LIKELY, "11")], (1, 2), True),
+    "but it leads if only it has the end": ([(PREFIX, "?11"), (PREFIX, "11")], (0,), False),
     "without candidates all compete": ([(UNKNOWN, ""), (UNKNOWN, "1"), (UNKNOWN, "11")], (2,), False),
 }
 

@@ -300,6 +300,12 @@ def print_report(found: dict[str, Any], *, as_json: bool) -> None:
     if found["brokers"]:
         click.echo()
         print_rows(BROKER_COLUMNS, [tuple(each.values()) for each in found["brokers"]], as_json=False)
+    if unproven := found.get("unproven_brokers"):
+        names = f"broker{'s' * (len(unproven) > 1)} {', '.join(map(str, unproven))}"
+        click.echo(
+            f"\nThe replicas on {names} are unproven: Apache's "
+            "brokers and older versions of Corral do not notice lost segments or missed tombstones."
+        )
     print_quorum(QuorumView.from_json(found.get("quorum")))
     if found.get("quorum_denied"):
         click.echo("\nThe quorum was not checked: that needs DESCRIBE on the cluster.")

@@ -89,6 +89,8 @@ class LogDirectory(NamedTuple):
     total_bytes: int | None
     usable_bytes: int | None
     is_cordoned: bool = False
+    checks_content: bool = False
+    """Whether the broker notices an incomplete replica. Apache's brokers and older versions do not."""
 
 
 def _topic_state(topic: MetadataResponseTopic) -> TopicState:
@@ -155,7 +157,14 @@ async def describe_log_dirs(
             total, usable = (size if size >= 0 else None for size in (result.total_bytes, result.usable_bytes))
             directories.append(
                 LogDirectory(
-                    result.log_dir, bool(result.error_code), sizes, future_bytes, total, usable, result.is_cordoned
+                    result.log_dir,
+                    bool(result.error_code),
+                    sizes,
+                    future_bytes,
+                    total,
+                    usable,
+                    result.is_cordoned,
+                    result.checks_content,
                 )
             )
         return {batch[0]: directories}

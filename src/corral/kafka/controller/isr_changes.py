@@ -15,6 +15,7 @@ from corral.kafka.protocol.messages.brokers import (
     AlterPartitionResponse,
     AlterPartitionResponsePartitionData,
     AlterPartitionResponseTopicData,
+    Withdrawal,
 )
 from corral.kafka.protocol.primitives import NO_UUID
 
@@ -30,7 +31,9 @@ def propose_isr_changes(cluster: Cluster, request: AlterPartitionRequest, versio
     if broker is None or broker.epoch != request.broker_epoch:
         return AlterPartitionResponse(error_code=ErrorCode.STALE_BROKER_EPOCH)
     names = {topic.topic_id: topic.name for topic in cluster.topics.values()}
-    response = AlterPartitionResponse()
+    response = AlterPartitionResponse(
+        withdrawal_errors=[_withdraw(cluster, request, each) for each in request.withdrawals]
+    )
     for topic in request.topics:
         name = names.get(topic.topic_id, "") if topic.topic_id != NO_UUID else topic.topic_name
         answer = AlterPartitionResponseTopicData(topic_name=name, topic_id=topic.topic_id)
@@ -55,6 +58,21 @@ def propose_isr_changes(cluster: Cluster, request: AlterPartitionRequest, versio
             elif not result.error_code and not _is_repetition(known, wanted, state):
                 cluster.propose(name, wanted.partition_index, state)
     return response
+
+
+def _withdraw(cluster: Cluster, request: AlterPartitionRequest, wanted: Withdrawal) -> ErrorCode:
+    """A replica is about to set its log aside. It waits for the new leader epoch, so the response proves nothing."""
+    topic, index = wanted.topic_name, wanted.partition_index
+    known = cluster.find(topic, index)
+    if known is None or known.state is None:
+        return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    if wanted.leader_epoch != known.state.leader_epoch or cluster.newest_state(topic, index) is not known.state:
+        return ErrorCode.FENCED_LEADER_EPOCH
+    state = leadership.withdrawn_state(cluster.situation(topic, index), known.state, request.broker_id, wanted.leader)
+    if state is None:
+        return ErrorCode.LEADER_NOT_AVAILABLE
+    cluster.propose(topic, index, state)
+    return ErrorCode.NONE
 
 
 def _is_repetition(known: Partition, wanted: AlterPartitionRequestPartitionData, state: PartitionState) -> bool:

@@ -109,6 +109,17 @@ def preferred_state(now: Situation, state: PartitionState) -> PartitionState | N
     return _changed(now, state, preferred, state.isr)
 
 
+def withdrawn_state(now: Situation, state: PartitionState, broker: int, leader: int) -> PartitionState | None:
+    """The state in which a replica is no candidate, because it gives up its log; None if ``leader`` cannot lead."""
+    isr = tuple(each for each in state.isr if each != broker)
+    if state.leader == NO_LEADER or leader not in isr or next_state(now, state) is not state:
+        return None
+    if leader != state.leader and (leader in now.stopping or leader in now.unreachable):
+        return None
+    elr = tuple(each for each in state.elr if each != broker)
+    return _changed(now, state._replace(isr=isr, elr=elr), leader, isr)
+
+
 def reassigned_state(now: Situation, state: PartitionState) -> PartitionState | None:
     """The state at the end of a reassignment; None while not all of the new replicas are in sync."""
     target = now.assignment.target

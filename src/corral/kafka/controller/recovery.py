@@ -87,6 +87,7 @@ def assess(replicas: Sequence[int], reports: Mapping[int, LogReport], candidates
 
 def choose(replicas: Sequence[Replica]) -> Choice:
     """The best log of at least one. Of equal logs the first wins."""
+    replicas = [replica for replica in replicas if not _is_dispensable(replica, replicas)]
     candidates = [replica for replica in replicas if replica.integrity > Integrity.UNKNOWN]
     complete = [replica for replica in candidates if replica.integrity is Integrity.COMPLETE]
     best = _best(complete or candidates or replicas)
@@ -96,6 +97,17 @@ def choose(replicas: Sequence[Replica]) -> Choice:
     equal = [replica.broker for replica in replicas if replica is not best and replica.end == best.end]
     likely = sum(replica.integrity is Integrity.LIKELY for replica in candidates)
     return Choice((best.broker, *equal), is_proven=bool(complete) or likely > 1)
+
+
+def _is_dispensable(replica: Replica, replicas: Sequence[Replica]) -> bool:
+    """Whether a log has lost its oldest records, and has no newer ones that can have been acknowledged."""
+    if not replica.log.has_lost_head:
+        return False
+    whole = [each for each in replicas if not each.log.has_lost_head and each.integrity > Integrity.UNKNOWN]
+    sure = [each.integrity for each in whole if each.includes(replica, replica.log.high_watermark)]
+    return (
+        Integrity.COMPLETE in sure or sure.count(Integrity.LIKELY) > 1 or any(each.end == replica.end for each in whole)
+    )
 
 
 def _best(replicas: Collection[Replica]) -> Replica:

@@ -199,6 +199,12 @@ def _partitions(broker: Broker) -> Iterator[Metric]:
         [Sample(broker.serving.replication.scrubber.repairs)],
         "Runs of damaged batches that were copied again from another replica.",
     )
+    yield Metric(
+        "corral_log_recopies_total",
+        COUNTER,
+        [Sample(broker.serving.replication.recopies.count)],
+        "Replicas that were set aside and copied again: incomplete ones, and those that an operator has named.",
+    )
     yield _gauge("kafka_log_logmanager_offlinelogdirectorycount", len(offline))
     directories = [
         # Java shows the quotes, too.

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from corral.kafka.replication.fetch_messages import FetchedRecords, FetchResult
     from corral.kafka.replication.partition import Partition
     from corral.kafka.replication.quotas import ReplicationQuota
+    from corral.kafka.replication.recopies import Recopies
     from corral.kafka.replication.settings import ReplicationSettings
     from corral.system.clock import Clock
     from corral.system.native import Threads
@@ -85,6 +86,7 @@ class Fetcher:
         "_partitions",
         "_paused",
         "_quota",
+        "_recopies",
         "_session_epoch",
         "_session_id",
         "_settings",
@@ -102,8 +104,10 @@ class Fetcher:
         clock: Clock,
         loop: asyncio.AbstractEventLoop,
         quota: ReplicationQuota,
+        recopies: Recopies | None = None,
     ) -> None:
-        """``identity`` returns id and epoch of this broker."""
+        """``identity`` returns id and epoch of this broker. Without ``recopies``, only log ends are compared."""
+        self._recopies = recopies
         self._links = links
         self._threads: Shared[Threads | None] = None if links.threads is None else links.threads.native
         self._leader = leader
@@ -154,7 +158,10 @@ class Fetcher:
     def _prepare(self, partition: Partition, *, is_urgent: bool = True) -> None:
         """Fetch for a partition as soon as its log can be continued."""
         partition_log = partition.log
-        if partition_log.gap_offset is not None:
+        if self._recopies is not None and not self._recopies.admit(partition):
+            task = self._loop.create_task(self._check(partition, self._recopies, is_urgent=is_urgent))
+            self._paused[partition.topic, partition.index] = partition, task
+        elif partition_log.gap_offset is not None:
             self._truncate(partition, partition_log.gap_offset, "the log is damaged there")
         elif partition_log.leader_epochs.latest is None and partition_log.end_offset > partition_log.high_watermark:
             reason = "no leader epoch tells which of these records the leader has"
@@ -167,20 +174,42 @@ class Fetcher:
         else:
             self._resume(partition, is_urgent=is_urgent)
 
-    def _truncate(self, partition: Partition, offset: int, reason: str, producers: Producers | None = None) -> None:
+    async def _check(self, partition: Partition, recopies: Recopies, *, is_urgent: bool) -> None:
+        reason = await recopies.check(partition)
+        del self._paused[partition.topic, partition.index]
+        if reason is None:
+            self._prepare(partition, is_urgent=is_urgent)
+        else:
+            self._truncate(partition, 0, reason, is_recopy=True)
+
+    def _truncate(
+        self,
+        partition: Partition,
+        offset: int,
+        reason: str,
+        producers: Producers | None = None,
+        *,
+        is_recopy: bool = False,
+    ) -> None:
         """Let a log end at an offset. The other partitions are fetched meanwhile."""
-        key = partition.topic, partition.index
+        key, partition_log, recopies = (partition.topic, partition.index), partition.log, self._recopies
+        loses_committed = 0 < offset < partition_log.high_watermark and offset != partition_log.gap_offset
+        if recopies is not None and loses_committed and partition_log.config.is_compacted:
+            # The records that go may have replaced earlier ones, which the leader still has.
+            partition_log.manifest.allow(partition_log.manifest.content._replace(needs_recopy=True))
 
         def done(problem: str | None) -> None:
             del self._paused[key]
-            if problem is None:
+            if problem is None and recopies is not None and not recopies.admit(partition):
+                self._prepare(partition)
+            elif problem is None:
                 self._resume(partition)
             else:
                 self._limited_log.warn("truncation", "cannot follow the leader of %r: %s", partition, problem)
                 self._hold(partition, _HOLD_MAX_MS, is_urgent=False)
 
         self._leave_out(key)
-        truncation = Truncation(partition.log, offset, reason, done, producers)
+        truncation = Truncation(partition_log, offset, reason, done, producers, is_recopy=is_recopy)
         self._paused[key] = partition, truncation
         truncation.start()
 
@@ -405,6 +434,8 @@ class Fetcher:
             self._limited_log.warn(
                 "pause", "broker %d, which leads %r, sends no records: %s", *(self._leader, partition, reason)
             )
+        if self._recopies is not None:
+            self._recopies.doubt(partition)
         self._hold(partition, pause_ms, is_urgent=pause_ms < _URGENT_PAUSE_MS)
 
     def _end_pause(self, key: PartitionKey, is_urgent: bool) -> None:
@@ -478,8 +509,10 @@ class Fetchers:
         clock: Clock,
         loop: asyncio.AbstractEventLoop,
         quota: ReplicationQuota,
+        recopies: Recopies | None = None,
     ) -> None:
         self._quota = quota
+        self._recopies = recopies
         self._links = links
         self._settings = settings
         self._identity = identity
@@ -503,7 +536,14 @@ class Fetchers:
         number = int.from_bytes(partition.topic_id[:4]) + partition.index
         key = partition.leader, number % self._settings.num_replica_fetchers
         fetcher = self._fetchers.get(key) or Fetcher(
-            self._links, partition.leader, self._settings, self._identity, self._clock, self._loop, self._quota
+            self._links,
+            partition.leader,
+            self._settings,
+            self._identity,
+            self._clock,
+            self._loop,
+            self._quota,
+            self._recopies,
         )
         self._fetchers[key] = fetcher
         self._of[partition] = key

@@ -17,7 +17,16 @@ _REFUSAL_MS: Final = 1_000
 class Follower:
     """One other replica."""
 
-    __slots__ = ("broker_epoch", "caught_up_ms", "end_offset", "fetched_ms", "leader_end", "refused_ms", "start_offset")
+    __slots__ = (
+        "broker_epoch",
+        "caught_up_ms",
+        "end_offset",
+        "fetched_ms",
+        "leader_end",
+        "refused_ms",
+        "removal_id",
+        "start_offset",
+    )
 
     def __init__(self, caught_up_ms: int) -> None:
         self.end_offset: Shared[int] = -1
@@ -33,6 +42,8 @@ class Follower:
         """Where its log begins. -1 until it asks for records."""
         self.refused_ms = -_REFUSAL_MS
         """When the controller last refused to let it join the ISR."""
+        self.removal_id: int | None = None
+        """That of the leader's log when the replica last asked for its summary. Apache's brokers never ask."""
 
     # Twin in C: note_follower_fetched in native/broker/partition.c
     def fetched(self, offset: int, leader_end: int, now_ms: int) -> bool:

@@ -7,13 +7,15 @@ for producers that ask for all acknowledgements.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import TYPE_CHECKING, Annotated, Final, Protocol
 
 from corral.kafka.log.append.leader_append import append_admitted, append_admitted_copy
-from corral.kafka.log.partition_log import Appended, Origin, PartitionLog, Slice
+from corral.kafka.log.errors import OffsetOutOfRangeError
+from corral.kafka.log.partition_log import NOTHING, Appended, Origin, PartitionLog, Slice
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.replication.followers import Followers
+from corral.system.errors import StorageError
 from corral.system.native import NATIVE, Shared, shared_with_c
 
 if TYPE_CHECKING:
@@ -77,16 +79,20 @@ class Partition:
         "_was_asked",
         "_watchers",
         "followers",
+        "gives_up_head",
         "has_resigned",
         "index",
         "is_closed",
+        "is_eligible",
         "isr",
         "leader",
         "leader_epoch",
         "log",
         "partition_epoch",
+        "recopies",
         "remote_log",
         "replicas",
+        "source_epochs",
         "tells_followers",
         "topic",
         "topic_id",
@@ -107,6 +113,14 @@ class Partition:
         self._coming: Shared[int] = 0
         """How many of the replicas a reassignment adds."""
         self.isr: Shared[tuple[int, ...]] = ()
+        self.is_eligible = False
+        """Whether the controller has named this replica in the ELR during this leader epoch."""
+        self.gives_up_head = False
+        """Whether consumers are told that the log begins after its lost head. Until then they wait."""
+        self.recopies = 0
+        """How often this replica has begun to set its whole log aside."""
+        self.source_epochs: Sequence[tuple[int, int]] = ()
+        """The leader's epochs with their start offsets, if its log is compacted."""
         self.is_closed: Shared[bool] = False
         """Whether this broker has given the replica up. There may be another object for a later one."""
         self.has_resigned: Shared[bool] = False
@@ -169,8 +183,9 @@ class Partition:
         self._removing = tuple(state.removing_replicas)
         self.log.set_new_copy(is_new_copy=self._broker_id in state.adding_replicas)
         self._set_isr(state.isr)
+        self.is_eligible = self._broker_id in state.elr or (self.is_eligible and not is_new_epoch)
         if is_new_epoch:
-            self.followers = None
+            self.followers, self.source_epochs = None, ()
             if not self.is_leader:
                 self._dismiss(ErrorCode.NOT_LEADER_OR_FOLLOWER)
             self._notify_all()
@@ -438,7 +453,10 @@ class Partition:
         """
         log = self.log
         if batches:
+            latest = log.leader_epochs.latest
             log.append_as_follower(batches, now_ms=now_ms, leader_epoch=self.leader_epoch)
+            if log.leader_epochs.latest != latest:
+                self.adopt_epochs()
             if log.synced.is_new_copy and not log.synced.required_end and log.end_offset >= high_watermark:
                 # The next fetch can end the reassignment. That deletes copies which have long been on their disks.
                 log.synced.required_end = log.end_offset
@@ -451,6 +469,21 @@ class Partition:
         if min(start_offset, log.high_watermark) > log.start_offset:
             log.delete_before(min(start_offset, log.high_watermark), "the leader's log begins after them")
             log.context.save_start(log, lambda: None)
+
+    def adopt_epochs(self) -> None:
+        """Learn from the leader where the epochs of compacted records began. Raises StorageError."""
+        if self.source_epochs:
+            try:
+                self.log.leader_epochs.adopt(self.source_epochs, self.log.start_offset)
+            except StorageError as error:
+                raise self.log.disk_failed(error) from error
+
+    def has_missed_removal(self, follower: int, offset: int) -> bool:
+        """Whether this leader has removed tombstones or markers ahead of a follower since it compared their logs."""
+        content = self.log.manifest.content
+        if offset >= content.removed_end or self.followers is None:
+            return False
+        return self.followers[follower].removal_id not in (None, content.removal_id)
 
     # The beginning of the log
 
@@ -487,13 +520,20 @@ class Partition:
     @property
     def start_offset(self) -> int:
         """The first offset that consumers can read."""
-        return self.log.start_offset if self.remote_log is None else self.remote_log.start_offset
+        if self.remote_log is not None:
+            return self.remote_log.start_offset
+        return max(self.log.start_offset, self.log.lost_head_end) if self.gives_up_head else self.log.start_offset
 
     def read(self, offset: int, max_bytes: int, upper_offset: int, *, at_least_one: bool) -> Slice:
         """See :meth:`PartitionLog.read`. AWAITED: the records are old, and :meth:`watch` tells when to ask again."""
-        if self.remote_log is not None and 0 <= offset < self.log.start_offset:
+        log = self.log
+        if self.remote_log is not None and 0 <= offset < max(log.start_offset, min(log.lost_head_end, log.copied_end)):
             return self.remote_log.read(offset, max_bytes, at_least_one=at_least_one)
-        return self.log.read(offset, max_bytes, upper_offset, at_least_one=at_least_one)
+        if log.start_offset <= offset < log.lost_head_end:
+            if self.gives_up_head:
+                raise OffsetOutOfRangeError(offset, log.lost_head_end, log.end_offset)
+            return NOTHING
+        return log.read(offset, max_bytes, upper_offset, at_least_one=at_least_one)
 
     def aborted_transactions(self, first: int, last: int) -> list[tuple[int, int]]:
         """See :meth:`PartitionLog.aborted_transactions`. The records from ``first`` on were read just now."""

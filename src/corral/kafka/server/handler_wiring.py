@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from corral.kafka.controller.member import ClusterMember
 from corral.kafka.groups.coordinator import GroupCoordinator
 from corral.kafka.quotas.throttling import Throttling
+from corral.kafka.replication.recopies import Recopies
 from corral.kafka.server.controller_messages import ControllerMessages
 from corral.kafka.server.coordinators.share_groups import ShareGroups
 from corral.kafka.server.coordinators.topics import CoordinatorTopics
@@ -60,6 +61,7 @@ def build_handlers(
     controller_messages: ControllerMessages,
     log_offsets: LogOffsetHandlers,
     offset_search: OffsetSearch,
+    recopies: Recopies,
     throttling: Throttling,
 ) -> dict[int, Handler]:
     """The handler of each API key."""
@@ -80,7 +82,7 @@ def build_handlers(
         DescribeConfigsHandlers(group_configs, metadata, node_id, topic_configs),
         FindCoordinatorHandlers(coordinator_topics, metadata),
         GroupHandlers(clock, groups, share.store),
-        LogDirHandlers(storage.logs),
+        LogDirHandlers(storage.logs, recopies, replicas),
         MetadataHandlers(authorizer, member.cluster_id, context.limited_log, metadata, topics, zookeeper),
         OffsetHandlers(clock, groups, metadata),
         QuorumHandlers(clock, member.cluster_id, entity_configs, metadata, context.quorum, zookeeper),

@@ -111,11 +111,12 @@ def report_logs(logs: LogManager, generation: int, partitions: Iterable[Partitio
                 killed=incidents.killed,
                 truncated=incidents.truncated,
                 replaced=incidents.replaced,
-                start_offset=min(opened.start_offset, end),
+                start_offset=min(max(opened.start_offset, opened.lost_head_end), end),
                 high_watermark=min(opened.high_watermark, end),
                 end_offset=end,
                 epochs=[epoch for epoch, _ in entries],
                 epoch_start_offsets=[offset for _, offset in entries],
+                has_lost_head=bool(opened.lost_head_end),
             )
         )
     return reports

@@ -41,11 +41,12 @@ async def _inspect(client: KafkaClient) -> ClusterReport:
     # Other brokers count one that has ended until its ZooKeeper session expires.
     ended = {broker for broker in lacking if await _refuses_connections(state.brokers[broker])}
     state = state._replace(brokers={broker: at for broker, at in state.brokers.items() if broker not in ended})
-    # The directories only add a reason to a finding.
-    directories, _ = (await describe_log_dirs(client, responding.intersection(lacking), ())).split()
+    # The directories only add a reason to a finding, and say which brokers are unproven.
+    directories, _ = (await describe_log_dirs(client, sorted(responding), ())).split()
     failed = {broker: [row.path for row in rows if row.is_failed] for broker, rows in directories.items()}
     silent = sorted(state.brokers.keys() - responding)
-    return ClusterReport(state, partitions, failed, quorum, silent)
+    unproven = sorted(broker for broker, rows in directories.items() if not any(row.checks_content for row in rows))
+    return ClusterReport(state, partitions, failed, quorum, silent, unproven)
 
 
 async def _refuses_connections(address: Address) -> bool:

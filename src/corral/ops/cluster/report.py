@@ -70,6 +70,8 @@ class ClusterReport:
     quorum: QuorumDescription = field(default_factory=QuorumDescription)
     silent: Sequence[int] = ()
     """Registered brokers that do not respond."""
+    unproven: Sequence[int] = ()
+    """Apache's brokers and older versions. They take a replica for whole if its end is right."""
 
     @property
     def offline(self) -> list[PartitionHealth]:
@@ -211,6 +213,7 @@ class ClusterReport:
             "quorum": self.quorum.view and self.quorum.view.to_json(),
             "quorum_denied": self.quorum.is_denied,
             "missing_brokers": self.missing_brokers,
+            "unproven_brokers": list(self.unproven),
             "topics": len({each.topic for each in self.state.partitions}),
             "partitions": len(self.state.partitions),
             "offline": [_as_json(each) for each in self.offline],

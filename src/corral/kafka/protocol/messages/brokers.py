@@ -89,6 +89,7 @@ class LogReport(Struct):
     end_offset: int = int64()
     epochs: list[int] = array(int32)
     epoch_start_offsets: list[int] = array(int64)
+    has_lost_head: bool = boolean(tag=0, tagged="5+")
 
 
 class LeaderAndIsrResponse(Message, key=4, versions="0-7", flexible="4+"):
@@ -241,12 +242,22 @@ class AlterPartitionRequestTopicData(Struct):
     partitions: list[AlterPartitionRequestPartitionData] = array(AlterPartitionRequestPartitionData)
 
 
+class Withdrawal(Struct):
+    """The sender's replica leaves the ISR and the ELR, and ``leader`` leads in the next epoch."""
+
+    topic_name: str = string()
+    partition_index: int = int32()
+    leader_epoch: int = int32()
+    leader: int = int32()
+
+
 class AlterPartitionRequest(Message, key=56, versions="0-3", flexible="0+"):
     """A leader asks the controller to change the in-sync replicas."""
 
     broker_id: int = int32()
     broker_epoch: int = int64(default=-1)
     topics: list[AlterPartitionRequestTopicData] = array(AlterPartitionRequestTopicData)
+    withdrawals: list[Withdrawal] = array(Withdrawal, tag=PRIVATE_TAG, tagged="0+")
 
 
 class AlterPartitionResponsePartitionData(Struct):
@@ -272,6 +283,7 @@ class AlterPartitionResponse(Message, key=56, versions="0-3", flexible="0+"):
     throttle_time_ms: int = int32()
     error_code: int = int16()
     topics: list[AlterPartitionResponseTopicData] = array(AlterPartitionResponseTopicData)
+    withdrawal_errors: list[int] = array(int16, tag=PRIVATE_TAG, tagged="0+")
 
 
 class AllocateProducerIdsRequest(Message, key=67, versions="0", flexible="0+"):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from corral.kafka.protocol.messages.brokers import PRIVATE_TAG
 from corral.kafka.protocol.messages.common import PartitionError
 from corral.kafka.protocol.schema import (
     Message,
@@ -249,6 +250,8 @@ class DescribeLogDirsResult(Struct):
     total_bytes: int = int64("4+", default=-1, ignorable=True)
     usable_bytes: int = int64("4+", default=-1, ignorable=True)
     is_cordoned: bool = boolean("5+", ignorable=True)
+    checks_content: bool = boolean(tag=PRIVATE_TAG, tagged="2+", ignorable=True)
+    """Whether the broker copies an incomplete replica again. Apache's brokers and older versions cannot tell one."""
 
 
 class DescribeLogDirsResponse(Message, key=35, versions="0-5", flexible="2+"):
@@ -267,6 +270,8 @@ class AlterReplicaLogDirTopic(Struct):
 class AlterReplicaLogDir(Struct):
     path: str = string()
     topics: list[AlterReplicaLogDirTopic] = array(AlterReplicaLogDirTopic)
+    recopies: bool = boolean(tag=PRIVATE_TAG, tagged="2+", ignorable=True)
+    """Instead of moving the replicas, Corral copies them again from their leaders."""
 
 
 class AlterReplicaLogDirsRequest(Message, key=34, versions="0-2", flexible="2+"):
@@ -278,6 +283,8 @@ class AlterReplicaLogDirsRequest(Message, key=34, versions="0-2", flexible="2+")
 class AlterReplicaLogDirTopicResult(Struct):
     topic_name: str = string()
     partitions: list[PartitionError] = array(PartitionError)
+    recopy_message: str | None = string(nullable="2+", default=None, tag=PRIVATE_TAG, tagged="2+", ignorable=True)
+    """Why a replica is not copied again; empty if all are."""
 
 
 class AlterReplicaLogDirsResponse(Message, key=34, versions="0-2", flexible="2+"):

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from corral.kafka.protocol.messages.brokers import PRIVATE_TAG
 from corral.kafka.protocol.schema import (
     Message,
     Struct,
     array,
+    boolean,
     int8,
     int16,
     int32,
@@ -183,11 +185,33 @@ class FetchResponse(Message, key=1, versions="0-18", flexible="12+"):
     node_endpoints: list[FetchNodeEndpoint] = array(FetchNodeEndpoint, tag=0, tagged="16+")
 
 
+class LogSummaryQuery(Struct):
+    """A replica of Corral asks another one for its :class:`LogSummary`."""
+
+    broker_id: int = int32()
+    wants_first_batch: bool = boolean()
+
+
+class LogSummary(Struct):
+    """The content of a log, as far as it decides whether another replica has to be copied again."""
+
+    first_offset: int = int64()
+    lost_head_end: int = int64()
+    size: int = int64()
+    removed_end: int = int64()
+    removal_id: int = int64()
+    epochs: list[int] = array(int32)
+    epoch_start_offsets: list[int] = array(int64)
+
+
 class ListOffsetsPartition(Struct):
     partition_index: int = int32()
     current_leader_epoch: int = int32("4+", default=-1, ignorable=True)
     timestamp: int = int64()
     max_num_offsets: int = int32("0", default=1)
+    summary: LogSummaryQuery | None = structure(
+        LogSummaryQuery, nullable="6+", default=None, tag=PRIVATE_TAG, tagged="6+", ignorable=True
+    )
 
 
 class ListOffsetsTopic(Struct):
@@ -211,6 +235,9 @@ class ListOffsetsPartitionResponse(Struct):
     timestamp: int = int64("1+", default=-1)
     offset: int = int64("1+", default=-1)
     leader_epoch: int = int32("4+", default=-1)
+    summary: LogSummary | None = structure(
+        LogSummary, nullable="6+", default=None, tag=PRIVATE_TAG, tagged="6+", ignorable=True
+    )
 
 
 class ListOffsetsTopicResponse(Struct):

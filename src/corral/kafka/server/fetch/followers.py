@@ -43,6 +43,9 @@ def read_for_follower(
         )
     log = partition.log
     offset = wanted.offset
+    if partition.has_missed_removal(request.replica_id, offset):
+        # The follower compares the logs again after any error.
+        return refuse(wanted, ErrorCode.OFFSET_NOT_AVAILABLE)
     try:
         diverging = find_divergence(log, wanted)
         if diverging is not None:

@@ -20,6 +20,7 @@ from corral.kafka.protocol.messages.cluster import (
     DescribeLogDirsTopic,
 )
 from corral.kafka.protocol.messages.common import PartitionError
+from corral.kafka.replication.recopies import RecopyRefusedError
 from corral.system.errors import StorageError
 from corral.system.turns import in_turns
 
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
     from corral.kafka.log.dirs.directory import LogDirectory
     from corral.kafka.log.dirs.manager import LogManager
     from corral.kafka.protocol.partitions import PartitionKey
+    from corral.kafka.replication.recopies import Recopies
+    from corral.kafka.replication.replicas import Replicas
     from corral.kafka.server.requests.request import Request
 
 log: Final = logging.getLogger(__name__)
@@ -37,6 +40,8 @@ class LogDirHandlers:
     """DescribeLogDirs and AlterReplicaLogDirs (KIP-113)."""
 
     logs: LogManager
+    recopies: Recopies
+    replicas: Replicas
 
     async def describe(self, request: Request, message: DescribeLogDirsRequest) -> None:
         """The size of each replica, by directory."""
@@ -48,7 +53,9 @@ class LogDirHandlers:
 
     async def _describe(self, directory: LogDirectory, wanted: set[PartitionKey] | None) -> DescribeLogDirsResult:
         result = DescribeLogDirsResult(
-            log_dir=str(directory.path.absolute()), is_cordoned=directory.path in self.logs.cordoned
+            log_dir=str(directory.path.absolute()),
+            is_cordoned=directory.path in self.logs.cordoned,
+            checks_content=True,
         )
         if directory.failure is not None:
             result.error_code = ErrorCode.KAFKA_STORAGE_ERROR
@@ -78,18 +85,31 @@ class LogDirHandlers:
             result.total_bytes, result.usable_bytes = usage.total, usage.free
         return result
 
-    def alter(self, request: Request, message: AlterReplicaLogDirsRequest) -> None:
+    async def alter(self, request: Request, message: AlterReplicaLogDirsRequest) -> None:
         """Begin to move replicas to other directories of this broker. DescribeLogDirs shows how far they are."""
         results: dict[str, AlterReplicaLogDirTopicResult] = {}
         for wanted in message.dirs:
             for topic in wanted.topics:
                 result = results.setdefault(topic.name, AlterReplicaLogDirTopicResult(topic_name=topic.name))
                 for index in topic.partitions:
-                    code = self._move(topic.name, index, wanted.path)
+                    if wanted.recopies:
+                        code, result.recopy_message = await self._recopy(topic.name, index)
+                    else:
+                        code = self._move(topic.name, index, wanted.path)
                     result.partitions.append(PartitionError(partition_index=index, error_code=code))
         request.reply(AlterReplicaLogDirsResponse(results=list(results.values())))
 
-    def _move(self, topic: str, index: int, path: str) -> ErrorCode:
+    async def _recopy(self, topic: str, index: int) -> tuple[int, str]:
+        partition = self.replicas.find(topic, index)
+        if partition is None:
+            return ErrorCode.REPLICA_NOT_AVAILABLE, "the broker has no such replica"
+        try:
+            await self.recopies.request(partition)
+        except RecopyRefusedError as error:
+            return error.code, str(error)
+        return ErrorCode.NONE, ""
+
+    def _move(self, topic: str, index: int, path: str) -> int:
         directory = next((each for each in self.logs.directories if str(each.path.absolute()) == path), None)
         if directory is None:
             return ErrorCode.LOG_DIR_NOT_FOUND

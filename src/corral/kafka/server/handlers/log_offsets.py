@@ -26,6 +26,7 @@ from corral.kafka.protocol.messages.data import (
     OffsetForLeaderTopicResult,
 )
 from corral.kafka.records.budget import Budget
+from corral.kafka.replication.log_summaries import summarize
 from corral.kafka.server.missing_replicas import missing_replica_error
 from corral.kafka.tiers.stores import StoreError
 from corral.system import timeouts
@@ -135,6 +136,8 @@ class LogOffsetHandlers:
                         pending.append(_Pending(search, tier, results, len(results)))
                     elif not result.error_code:
                         result = search.look_up()
+                        if wanted.summary is not None and search.is_follower:
+                            result.summary = summarize(partition, wanted.summary)
                 results.append(result)
                 yield _PARTITION_US
 
@@ -267,7 +270,7 @@ class _Search:
             epoch = self.partition.leader_epoch if self.partition.is_leader else partition_log.leader_epochs.latest
             found = TimestampAndOffset(-1, self._upper_offset(), -1 if epoch is None else epoch)
         elif self.wanted.timestamp in (Time.EARLIEST, Time.EARLIEST_LOCAL):
-            start = partition_log.start_offset
+            start = max(partition_log.start_offset, partition_log.lost_head_end if self.partition.gives_up_head else 0)
             found = TimestampAndOffset(-1, start, partition_log.leader_epochs.epoch_at(start))
         return self._result(found)
 

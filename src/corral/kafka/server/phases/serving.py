@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 from corral.kafka.controller.channel import ControllerChannel
@@ -17,8 +18,13 @@ from corral.kafka.replication.isr_expiry import IsrExpiry
 from corral.kafka.replication.isr_requests import IsrRequests
 from corral.kafka.replication.journal import TopicJournal
 from corral.kafka.replication.journal_loader import JournalLoader
+from corral.kafka.replication.log_summaries import LogSummaries
+from corral.kafka.replication.lost_heads import LostHeads
 from corral.kafka.replication.quotas import ReplicationQuotas
+from corral.kafka.replication.recopies import Recopies
+from corral.kafka.replication.removals import RemovalDelays
 from corral.kafka.replication.scrubber import Scrubber
+from corral.kafka.replication.withdrawals import withdraw
 from corral.kafka.server.controller_messages import ControllerMessages
 from corral.kafka.server.coordinators.dead_letters import DeadLetters
 from corral.kafka.server.coordinators.offset_commits import CommitContext
@@ -59,6 +65,7 @@ class Replication:
     fetch_sessions: FetchSessions
     isr_requests: IsrRequests
     quotas: ReplicationQuotas
+    recopies: Recopies
     scrubber: Scrubber
     self_fencing: SelfFencing
 
@@ -176,6 +183,7 @@ def build_serving(context: StartContext, identity: Identity, storage: Storage) -
         controller_messages=controller_messages,
         log_offsets=log_offsets,
         offset_search=offset_search,
+        recopies=replication.recopies,
         throttling=throttling,
     )
     dispatcher = Dispatcher(
@@ -239,7 +247,8 @@ def _start_replication(
         return identity.node_id, member.controller.broker_epoch
 
     quotas = ReplicationQuotas(config.replication_quotas, clock)
-    fetchers = Fetchers(links, settings, id_and_epoch, clock, loop, quotas.follower)
+    recopies = _start_repairs(context, identity, storage, id_and_epoch)
+    fetchers = Fetchers(links, settings, id_and_epoch, clock, loop, quotas.follower, recopies)
     stack.callback(fetchers.close)
     replicas.on_leadership.append(fetchers.leadership_changed)
     scrubber = Scrubber(replicas, links, machine, settings.replica_scrub_bytes_per_second)
@@ -263,9 +272,26 @@ def _start_replication(
         fetch_sessions=sessions,
         isr_requests=isr_requests,
         quotas=quotas,
+        recopies=recopies,
         scrubber=scrubber,
         self_fencing=self_fencing,
     )
+
+
+def _start_repairs(
+    context: StartContext, identity: Identity, storage: Storage, id_and_epoch: Callable[[], tuple[int, int]]
+) -> Recopies:
+    """Build what keeps an incomplete log from counting as whole."""
+    config, clock, metadata, replicas = context.config, context.machine.clock, identity.metadata, storage.replicas
+    summaries = LogSummaries(storage.links, identity.node_id)
+    context.stack.callback(summaries.close)
+    withdraw_replica = partial(withdraw, storage.links, metadata, id_and_epoch)
+    lost_heads = LostHeads(summaries, metadata, withdraw_replica)
+    context.stack.callback(lost_heads.close)
+    replicas.on_leadership.append(lost_heads.leadership_changed)
+    wait_max_ms, lag_max_ms = config.logs.log_cleaner_replica_wait_max_ms, config.replication.replica_lag_time_max_ms
+    storage.logs.removal_delay_ms = RemovalDelays(replicas, metadata, clock, wait_max_ms, lag_max_ms).of
+    return Recopies(identity.node_id, storage.logs, metadata, summaries, withdraw_replica, clock)
 
 
 def _start_coordinators(

@@ -1,0 +1,136 @@
+"""What replicas tell each other about the content of their logs, in tagged fields of ListOffsets.
+
+Apache's brokers and older versions skip those fields. Of their logs only the start offset is known.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.data import (
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    ListOffsetsResponse,
+    ListOffsetsTopic,
+    LogSummary,
+    LogSummaryQuery,
+)
+from corral.kafka.protocol.partitions import EARLIEST
+from corral.system.errors import StorageError
+
+if TYPE_CHECKING:
+    from corral.kafka.client.links import Link, Links
+    from corral.kafka.log.partition_log import PartitionLog
+    from corral.kafka.protocol.partitions import PartitionKey
+    from corral.kafka.protocol.schema import Message
+    from corral.kafka.replication.partition import Partition
+
+_ANY_REPLICA: Final = -2
+"""With this replica id, followers respond too."""
+_PARTITIONS_MAX: Final = 500
+"""In one request."""
+
+
+def summarize(partition: Partition, query: LogSummaryQuery) -> LogSummary:
+    """Describe a log to another replica. A leader notes which removals its follower now knows of."""
+    log = partition.log
+    content = log.manifest.content
+    if content.removed_end and not content.removal_id:
+        # Another version may have compacted the log since the id was drawn.
+        content = log.with_removal(content, 0)
+        log.manifest.update(content)
+    if partition.followers is not None and query.broker_id in partition.followers:
+        partition.followers[query.broker_id].removal_id = content.removal_id
+    entries = log.leader_epochs.entries if log.config.is_compacted else []
+    return LogSummary(
+        first_offset=max(log.start_offset, _first_batch(log) if query.wants_first_batch else log.first_stored_offset),
+        lost_head_end=log.lost_head_end,
+        size=log.size,
+        removed_end=content.removed_end,
+        removal_id=content.removal_id,
+        epochs=[epoch for epoch, _ in entries],
+        epoch_start_offsets=[offset for _, offset in entries],
+    )
+
+
+def _first_batch(log: PartitionLog) -> int:
+    """The name of the first segment says too little: compaction, or a leader without its head, leaves a gap there."""
+    for segment in log.segments:
+        if segment.size:
+            try:
+                return next(segment.headers())[1].base_offset
+            except (StorageError, OSError):
+                return segment.base_offset
+    return log.end_offset
+
+
+class LogSummaries:
+    """Asks other brokers, for many partitions in one request."""
+
+    def __init__(self, links: Links, broker_id: int) -> None:
+        self._links = links
+        self._broker_id = broker_id
+        self._own_links: dict[int, Link] = {}
+        """On a shared link, a request could wait behind one that waits for this follower."""
+        self._waiting: dict[int, dict[PartitionKey, tuple[Partition, list[asyncio.Future[LogSummary | None]]]]] = {}
+        """For the brokers with a request under way, what the next one asks."""
+
+    async def ask(self, broker_id: int, partition: Partition) -> LogSummary | None:
+        """The log of another replica in the partition's leader epoch; None if its broker does not say."""
+        loop = asyncio.get_running_loop()
+        if broker_id not in self._waiting:
+            self._waiting[broker_id] = {}
+            loop.call_soon(self._send, broker_id)
+        future: asyncio.Future[LogSummary | None] = loop.create_future()
+        key, waiting = (partition.topic, partition.index), self._waiting[broker_id]
+        waiting[key] = partition, [*waiting.get(key, (partition, []))[1], future]
+        return await future
+
+    def close(self) -> None:
+        """Give all requests up."""
+        for link in self._own_links.values():
+            link.close()
+
+    def _send(self, broker_id: int) -> None:
+        waiting = self._waiting[broker_id]
+        if not waiting:
+            del self._waiting[broker_id]
+            return
+        topics: dict[str, ListOffsetsTopic] = {}
+        sent = {}
+        for key in list(islice(waiting, _PARTITIONS_MAX)):
+            partition, sent[key] = waiting.pop(key)
+            wanted = ListOffsetsPartition(
+                partition_index=partition.index,
+                current_leader_epoch=partition.leader_epoch,
+                timestamp=EARLIEST,
+                summary=LogSummaryQuery(broker_id=self._broker_id, wants_first_batch=bool(partition.log.lost_head_end)),
+            )
+            topics.setdefault(partition.topic, ListOffsetsTopic(name=partition.topic)).partitions.append(wanted)
+        if broker_id not in self._own_links:
+            self._own_links[broker_id] = self._links.new(broker_id)
+        request = ListOffsetsRequest(replica_id=_ANY_REPLICA, topics=list(topics.values()))
+        self._own_links[broker_id].send(request, partial(self._answered, broker_id, sent))
+
+    def _answered(
+        self,
+        broker_id: int,
+        sent: dict[PartitionKey, list[asyncio.Future[LogSummary | None]]],
+        response: Message | None,
+    ) -> None:
+        found = {
+            (topic.name, row.partition_index): row.summary or LogSummary(first_offset=max(row.offset, 0), size=-1)
+            for topic in (response.topics if isinstance(response, ListOffsetsResponse) else ())
+            for row in topic.partitions
+            # Apache's broker wants Describe on the topic, which a follower does not need otherwise.
+            if row.error_code in (ErrorCode.NONE, ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+        }
+        for key, futures in sent.items():
+            for future in futures:
+                if not future.done():
+                    future.set_result(found.get(key))
+        self._send(broker_id)

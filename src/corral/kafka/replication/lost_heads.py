@@ -1,0 +1,91 @@
+"""What a leader does whose oldest segments are lost.
+
+It keeps its start offset, so no follower deletes anything. It hands the partition to a replica that has those records,
+as soon as one is in sync. Only if no replica has them, the partition begins after them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import TYPE_CHECKING, Final
+
+from corral.system.backoff import Backoff
+from corral.system.errors import StorageError
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from corral.kafka.replication.cluster_view import ClusterView
+    from corral.kafka.replication.log_summaries import LogSummaries
+    from corral.kafka.replication.partition import Partition
+
+log = logging.getLogger(__name__)
+
+_RETRY_FIRST_S: Final = 0.02
+_RETRY_MAX_S: Final = 1.0
+
+
+class LostHeads:
+    """See the module."""
+
+    def __init__(
+        self, summaries: LogSummaries, metadata: ClusterView, withdraw: Callable[[Partition, int], Awaitable[int]]
+    ) -> None:
+        self._summaries = summaries
+        self._metadata = metadata
+        self._withdraw = withdraw
+        self._tasks: dict[Partition, asyncio.Task[None]] = {}
+
+    def leadership_changed(self, partition: Partition) -> None:
+        """A partition has another leader or epoch, or is gone from this broker."""
+        if (task := self._tasks.pop(partition, None)) is not None:
+            task.cancel()
+        if not partition.log.lost_head_end:
+            return
+        partition.gives_up_head = False
+        if partition.is_leader and len(partition.replicas) == 1:
+            _accept(partition)
+        if partition.is_leader and partition.log.lost_head_end:
+            self._tasks[partition] = asyncio.create_task(self._resolve(partition), name="lost head")
+
+    def close(self) -> None:
+        """Ask no more."""
+        for task in self._tasks.values():
+            task.cancel()
+
+    async def _resolve(self, partition: Partition) -> None:
+        backoff, partition_log = Backoff(_RETRY_FIRST_S, _RETRY_MAX_S), partition.log
+        others = [broker for broker in partition.replicas if broker != partition.leader]
+        while partition_log.lost_head_end:
+            running = [broker for broker in others if self._metadata.is_alive(broker)]
+            found = await asyncio.gather(*(self._summaries.ask(broker, partition) for broker in running))
+            firsts = {broker: each.first_offset for broker, each in zip(running, found, strict=True) if each}
+            end = partition_log.lost_head_end
+            better = sorted((first, broker) for broker, first in firsts.items() if first < end)
+            if end <= partition_log.copied_end or (len(firsts) == len(others) and not better):
+                _accept(partition)
+            elif better and better[0][1] in partition.isr:
+                await self._withdraw(partition, better[0][1])
+            elif not better and len(firsts) == len(running) and not partition.gives_up_head:
+                absent = ", ".join(str(broker) for broker in others if broker not in running)
+                log.warning("%r leads without the records before %d. Broker %s may have them", partition, end, absent)
+                partition.gives_up_head = True
+                partition.beginning_changed()
+            await asyncio.sleep(backoff.next())
+
+
+def _accept(partition: Partition) -> None:
+    partition_log = partition.log
+    start, end = partition_log.start_offset, partition_log.lost_head_end
+    if not end or end > partition_log.high_watermark:
+        return
+    if end > partition_log.copied_end:
+        log.warning("%r begins at offset %d now: no replica has offsets %d to %d", partition, end, start, end - 1)
+    try:
+        partition_log.delete_before(end, "their files are gone")
+    except StorageError:
+        # The log has reported it.
+        return
+    partition.beginning_changed()
+    partition_log.context.save_start(partition_log, lambda: None)

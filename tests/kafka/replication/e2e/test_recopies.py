@@ -1,0 +1,297 @@
+"""A replica that lacks records, or has missed a removal, is copied again and never makes the others delete."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from contextlib import asynccontextmanager
+
+import pytest
+
+from corral.kafka.admin.recopy import recopy_replica
+from corral.kafka.admin.replicas import elect_leaders
+from corral.kafka.client.client import KafkaClient
+from corral.kafka.client.errors import BrokerError, UnsupportedError
+from corral.kafka.client.properties import ClientProperties
+from corral.kafka.log.dirs.manager import LogManager
+from corral.kafka.protocol.messages.topics import (
+    CreatableReplicaAssignment,
+    CreatableTopic,
+    CreatableTopicConfig,
+    CreateTopicsRequest,
+)
+from corral.kafka.protocol.partitions import TopicPartition
+from corral.kafka.records.batch import Record, build_batch, read_records
+from corral.kafka.server.handlers import log_offsets
+from corral.kafka.server.handlers.log_dirs import LogDirHandlers
+from corral.ops.cluster import inspection
+from corral.simulation.kafka.stored import read_batches, segments
+from tests.support.kafka.broker_cluster import broker_cluster
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.virtual_time, pytest.mark.slow]
+
+COMPACTED = {"cleanup.policy": "compact", "delete.retention.ms": "1000", "min.cleanable.dirty.ratio": "0.01"}
+
+
+class Topic:
+    """One partition, which prefers broker 3. Each segment has two records."""
+
+    def __init__(self, cluster) -> None:
+        self.cluster = cluster
+
+    def replica(self, broker_id):
+        return self.cluster.brokers[broker_id].replicas.find("t", 0)
+
+    def directory(self, broker_id):
+        return self.cluster.directory / f"logs-{broker_id}" / "t-0"
+
+    def recopies(self, broker_id):
+        return self.cluster.brokers[broker_id].serving.replication.recopies.count
+
+    @property
+    def leader(self):
+        return next((each for each in map(self.replica, self.cluster.brokers) if each and each.is_leader), None)
+
+    async def write(self, *pairs) -> None:
+        await until(lambda: self.leader)
+        leader = self.leader
+        for key, value in pairs:
+            leader.append(bytearray(build_batch([Record(0, 0, key, value)])), 0)
+        await until(lambda: leader.high_watermark == leader.log.end_offset)
+
+    async def fill(self, count=10) -> None:
+        await self.write(*((b"%d" % number, b"v") for number in range(count)))
+        await self.is_whole()
+
+    async def is_whole(self) -> None:
+        await until(lambda: self.cluster.is_whole("t"))
+        replicas = self.leader.replicas
+        await until(lambda: all(self.replica(each).high_watermark == self.leader.log.end_offset for each in replicas))
+
+    def records(self, broker_id):
+        batches = (batch for _, path in segments(self.directory(broker_id)) for batch in read_batches(path))
+        return [(each.key, each.value) for batch in batches for each in read_records(batch.data)]
+
+    def values(self, broker_id):
+        return {key: value for key, value in dict(self.records(broker_id)).items() if value is not None}
+
+    def remove(self, broker_id, offset) -> None:
+        for path in self.directory(broker_id).glob(f"{offset:020d}.*"):
+            path.unlink()
+
+    async def compact(self, seconds=5) -> None:
+        for _ in range(seconds):
+            await self.write(*[(b"filler", b"v")] * 3)
+            await asyncio.sleep(1)
+
+    def client(self):
+        port = self.cluster.ports[min(self.cluster.brokers)]
+        return KafkaClient(ClientProperties(bootstrap_servers=f"127.0.0.1:{port}"), "test")
+
+    async def elect(self) -> None:
+        async with self.client() as client:
+            await elect_leaders(client, [TopicPartition("t", 0)])
+        await until(lambda: self.replica(3).is_leader)
+
+
+@asynccontextmanager
+async def topic_of(directory, configs=None, replicas=(3, 1, 2), **settings):
+    settings = {"auto_leader_rebalance_enable": "false", "log_cleaner_backoff_ms": 200, **settings}
+    async with broker_cluster(directory, **settings) as cluster:
+        configs = {"segment.bytes": "160", "retention.ms": "-1", "min.insync.replicas": "2", **(configs or {})}
+        wanted = CreatableTopic(
+            name="t",
+            num_partitions=-1,
+            replication_factor=-1,
+            assignments=[CreatableReplicaAssignment(partition_index=0, broker_ids=list(replicas))],
+            configs=[CreatableTopicConfig(name=name, value=value) for name, value in configs.items()],
+        )
+        await cluster.ask_controller(CreateTopicsRequest(topics=[wanted], timeout_ms=60_000), 4)
+        await until(lambda: cluster.is_whole("t"))
+        topic = Topic(cluster)
+        await topic.fill()
+        yield topic
+
+
+@pytest.mark.parametrize("configs", [{}, COMPACTED], ids=["plain", "compacted"])
+@pytest.mark.parametrize("offset", [0, 4, 8])
+async def test_a_removed_segment_is_copied_again(tmp_path, configs, offset):
+    async with topic_of(tmp_path, configs) as topic:
+        whole = topic.records(1)
+        await asyncio.sleep(1)
+        await topic.cluster.stop(3)
+        topic.remove(3, offset)
+        await topic.cluster.start(3)
+        await topic.is_whole()
+        await topic.elect()
+        await topic.write((b"last", b"v"))
+        await topic.is_whole()
+        assert [topic.records(each) for each in (1, 2, 3)] == [[*whole, (b"last", b"v")]] * 3
+        assert [topic.replica(each).start_offset for each in (1, 2, 3)] == [0, 0, 0]
+
+
+async def test_a_head_is_missed_after_a_kill_before_the_first_checkpoint(tmp_path):
+    async with topic_of(tmp_path) as topic:
+        await topic.cluster.kill(3, session_ends=True)
+        topic.remove(3, 0)
+        await topic.cluster.start(3)
+        await until(lambda: topic.recopies(3))
+        await topic.is_whole()
+        assert topic.records(3) == topic.records(1)
+
+
+async def test_a_leader_without_its_head_hands_over_once_another_has_its_end(tmp_path):
+    async with topic_of(tmp_path, {"min.insync.replicas": "1"}) as topic:
+        for broker_id in (1, 2):
+            await topic.cluster.stop(broker_id)
+        await topic.write((b"only here", b"v"))
+        whole = topic.records(3)
+        await topic.cluster.stop(3)
+        topic.remove(3, 0)
+        for broker_id in (3, 1, 2):
+            await topic.cluster.start(broker_id)
+        await until(lambda: topic.recopies(3))
+        await topic.is_whole()
+        assert [topic.records(each) for each in (1, 2, 3)] == [whole] * 3
+
+
+@pytest.mark.parametrize("replicas", [(3, 1, 2), (3,)], ids=str)
+async def test_a_head_that_all_replicas_lack_is_reported_and_given_up(tmp_path, replicas, caplog):
+    async with topic_of(tmp_path, replicas=replicas) as topic:
+        rest = topic.records(3)[2:]
+        for reports in (1, 0):
+            caplog.clear()
+            for broker_id in replicas:
+                await topic.cluster.stop(broker_id)
+                topic.remove(broker_id, 0)
+            for broker_id in replicas:
+                await topic.cluster.start(broker_id)
+            await topic.is_whole()
+            await until(lambda: all(topic.replica(each).log.start_offset == 2 for each in replicas))
+            assert [(topic.records(each), topic.recopies(each)) for each in replicas] == [(rest, 0)] * len(replicas)
+            assert caplog.text.count("no replica has offsets 0 to 1") == reports
+            assert caplog.text.count("the oldest segments are missing") == reports * len(replicas)
+
+
+@pytest.mark.parametrize("offset", [0, 4])
+async def test_no_copy_begins_on_a_disk_without_the_space(tmp_path, monkeypatch, caplog, offset):
+    async with topic_of(tmp_path) as topic:
+        await topic.cluster.stop(3)
+        topic.remove(3, offset)
+        rest = topic.records(3)
+        with monkeypatch.context() as patch:
+            patch.setattr(LogManager, "spare_bytes", lambda *_: 100)
+            await topic.cluster.start(3)
+            await until(lambda: "stays out of the ISR" in caplog.text)
+            assert (topic.records(3), 3 in topic.leader.isr) == (rest, False)
+        await topic.is_whole()
+        assert topic.records(3) == topic.records(1)
+
+
+async def test_a_leader_that_proves_nothing_still_gives_the_head_back(tmp_path, monkeypatch):
+    monkeypatch.setattr(log_offsets, "summarize", lambda *_: None)
+    async with topic_of(tmp_path, COMPACTED) as topic:
+        await topic.cluster.stop(3)
+        topic.remove(3, 0)
+        await topic.cluster.start(3)
+        await topic.is_whole()
+        assert topic.records(3) == topic.records(1)
+
+
+@pytest.mark.parametrize(("wait_ms", "recopies"), [(600_000, 0), (1000, 1)])
+async def test_an_absence_brings_no_deleted_key_back(tmp_path, wait_ms, recopies):
+    async with topic_of(tmp_path, COMPACTED, log_cleaner_replica_wait_max_ms=wait_ms) as topic:
+        await topic.cluster.kill(3, session_ends=True)
+        await topic.write((b"0", None), (b"1", None))
+        await topic.compact()
+        assert ((b"0", None) in topic.records(1)) == (not recopies)
+        await topic.cluster.start(3)
+        await topic.is_whole()
+        await topic.compact()
+        assert topic.values(3) == topic.values(1)
+        assert all(b"0" not in dict(topic.records(each)) for each in (1, 2, 3))
+        assert topic.recopies(3) == recopies
+        assert not list(tmp_path.glob("*/t-0/*.committed"))
+
+
+async def test_an_old_copy_of_the_directory_has_missed_a_removal(tmp_path):
+    async with topic_of(tmp_path, COMPACTED) as topic:
+        shutil.copytree(topic.directory(3), tmp_path / "copy")
+        await topic.write((b"0", None))
+        await topic.compact()
+        await topic.cluster.stop(3)
+        shutil.rmtree(topic.directory(3))
+        (tmp_path / "copy").rename(topic.directory(3))
+        await topic.cluster.start(3)
+        await topic.is_whole()
+        assert b"0" not in topic.values(3)
+
+
+async def test_a_new_copy_knows_the_epochs_and_removals_of_its_source(tmp_path):
+    async with topic_of(tmp_path, COMPACTED) as topic:
+        for broker_id in (3, 1):
+            await topic.write((b"0", b"outdated"))
+            await topic.cluster.stop(broker_id)
+            await topic.cluster.start(broker_id)
+            await topic.is_whole()
+        await topic.write((b"0", None))
+        await topic.compact()
+        source = topic.leader.log
+        async with topic.client() as client:
+            await recopy_replica(client, "t", 0, 2)
+        await topic.write((b"last", b"v"))
+        await topic.is_whole()
+        copy = topic.replica(2).log
+        assert copy.leader_epochs.entries == source.leader_epochs.entries
+        assert copy.manifest.content.removed_end == source.manifest.content.removed_end > 0
+        assert topic.recopies(2) == 1
+
+
+@pytest.mark.parametrize("broker_id", [1, 3], ids=["follower", "leader"])
+async def test_an_operator_has_a_replica_copied_again(tmp_path, broker_id):
+    async with topic_of(tmp_path) as topic, topic.client() as client:
+        whole = topic.records(2)
+        await recopy_replica(client, "t", 0, broker_id)
+        assert len(list(topic.directory(broker_id).glob("*.damaged"))) == 5
+        await topic.is_whole()
+        assert (topic.records(broker_id), topic.recopies(broker_id)) == (whole, 1)
+        assert not topic.replica(broker_id).is_leader
+
+
+async def test_a_recopy_is_refused_with_its_reason(tmp_path, monkeypatch):
+    async with topic_of(tmp_path, replicas=(3, 1)) as topic, topic.client() as client:
+        with pytest.raises(BrokerError, match="t-0 on broker 2 again: the broker has no such replica"):
+            await recopy_replica(client, "t", 0, 2)
+        with monkeypatch.context() as patch:
+            patch.setattr(LogManager, "spare_bytes", lambda *_: 0)
+            with pytest.raises(BrokerError, match="its disk lacks 700 bytes"):
+                await recopy_replica(client, "t", 0, 1)
+        with monkeypatch.context() as patch:
+            # This is what a broker does that skips the tagged field.
+            patch.setattr(LogDirHandlers, "_recopy", _move_instead)
+            with pytest.raises(UnsupportedError, match="Apache's broker or an older version"):
+                await recopy_replica(client, "t", 0, 1)
+        await topic.cluster.stop(1)
+        await until(lambda: topic.leader.isr == (3,))
+        with pytest.raises(BrokerError, match="the only replica that is in sync"):
+            await recopy_replica(client, "t", 0, 3)
+        assert not list(tmp_path.glob("*/t-0/*.damaged"))
+
+
+async def test_status_calls_a_broker_unproven_that_does_not_check_its_logs(tmp_path, monkeypatch):
+    describe = LogDirHandlers._describe
+
+    async def as_apache_on_broker_2(self, directory, wanted):
+        result = await describe(self, directory, wanted)
+        result.checks_content &= self.replicas.broker_id != 2
+        return result
+
+    monkeypatch.setattr(LogDirHandlers, "_describe", as_apache_on_broker_2)
+    async with topic_of(tmp_path) as topic, topic.client() as client:
+        report = (await inspection._inspect(client)).to_json()
+    assert (report["condition"], report["unproven_brokers"]) == ("healthy", [2])
+
+
+async def _move_instead(self, topic, index):
+    return self._move(topic, index, "corral:recopy"), None

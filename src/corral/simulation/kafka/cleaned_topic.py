@@ -12,6 +12,7 @@ from corral.simulation.kafka.producers import produce_request
 from corral.simulation.kafka.reading import fetch, find_end, find_start
 from corral.simulation.kafka.testimony import EXPIRED_AGE_MS
 
+TOPIC: Final = "cleaned"
 COMPACT: Final = "compact"
 BY_TIME: Final = "time"
 BY_SIZE: Final = "size"
@@ -19,7 +20,7 @@ BY_SIZE: Final = "size"
 _SEGMENT_BYTES: Final = 600
 _RETENTION_BYTES: Final = 1200
 _SETTINGS: Final[dict[str, dict[str, str]]] = {
-    # Tombstones stay, because a replica that misses one while it is away keeps the key for good.
+    # Tombstones stay, because a reader that is slower than their removal cannot tell what was lost.
     COMPACT: {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01", "delete.retention.ms": str(10**10)},
     BY_TIME: {},
     BY_SIZE: {"retention.bytes": str(_RETENTION_BYTES)},
@@ -49,7 +50,7 @@ class CleanedTopicClient(KafkaClient):
 
     def begin(self) -> None:
         """See the base class."""
-        self.routes.topic = "cleaned"
+        self.routes.topic = TOPIC
 
     async def work(self) -> None:
         """See the base class."""

@@ -14,6 +14,7 @@ from corral.node.member import Member
 from corral.node.node import Node
 from corral.simulation.kafka.damage import draw_damage
 from corral.simulation.world.computer import Computer
+from corral.simulation.world.disk import Damage, Fate
 from corral.simulation.zookeeper.damage import draw_damage as draw_voter_damage
 from corral.simulation.zookeeper.member import server_line
 from corral.system.errors import StorageError
@@ -25,14 +26,13 @@ from corral.zookeeper.storage.files import VERSION_DIRECTORY
 
 if TYPE_CHECKING:
     import random
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
     from pathlib import Path
     from typing import Any
 
     from corral.kafka.replication.partition import Partition
     from corral.kafka.server.config.model import BrokerConfig
     from corral.simulation.kafka.invariants import Broke
-    from corral.simulation.world.disk import Damage
     from corral.simulation.world.network import Host
     from corral.simulation.world.trace import Trace
     from corral.system.host import Machine
@@ -186,6 +186,17 @@ class BrokerComputer(Computer[BrokerProgram]):
         if voter is not None and voter.is_relative_to(volume) and (damage is None or chance.random() < 0.2):
             return _voter_damage(self, voter, chance)
         return damage
+
+    def change_files(self, contents: Mapping[Path, bytes | None]) -> None:
+        """Give files of one volume other contents while the program is down. None removes a file."""
+        assert not self.is_up
+        first, content = next(iter(contents.items()))
+        volume = next(filter(first.is_relative_to, self.volumes))
+        with self._mishap(Fate.DAMAGED, (volume,), Damage(first, 0, b"", removes=content is None)):
+            for path, content in contents.items():
+                self.disk.spoil(Damage(path, 0, b"", removes=content is None))
+                if content:
+                    path.write_bytes(content)
 
     def replica(self, topic: str, index: int) -> Partition | None:
         """That of the running broker."""

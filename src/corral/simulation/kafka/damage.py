@@ -35,7 +35,7 @@ def _damage_other_file(path: Path, chance: random.Random) -> Damage:
     offset = chance.randrange(path.stat().st_size)
     choices = [Damage(path, 0, b"", removes=True), Damage(path, offset, b"")]
     # In Kafka's other formats nothing shows that a number has changed.
-    if path.suffix in (".index", ".snapshot") or path.name.startswith("corral-"):
+    if path.suffix in (".index", ".snapshot", ".txnindex") or path.name.startswith("corral-"):
         choices.append(_flip(path, offset, chance))
     return chance.choice(choices)
 

@@ -43,6 +43,10 @@ class History:
     """The hosts whose logs have lost synced records and look healthy, with the offset that each had reached."""
     holes: dict[str, int] = field(default_factory=dict)
     """By host: where a closed segment has lost records. The files may look like the work of compaction or retention."""
+    doubts: dict[str, int] = field(default_factory=dict)
+    """By host: from where a broker may distrust its log, because old files have come back."""
+    has_lost_epochs: bool = False
+    """Whether a replica's list of leader epochs was damaged. The batches of a compacted log do not show them all."""
 
     def __str__(self) -> str:
         return f"{self.topic}-{self.index}"

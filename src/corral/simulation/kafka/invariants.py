@@ -49,7 +49,12 @@ class Invariant(StrEnum):
         "Every new leader has all replicated records up to which some replica is intact.",
     )
     EQUAL_REPLICAS = "EqualReplicas", "Below the high watermark all replicas of a partition have the same records."
-    HIGH_WATERMARK = "HighWatermark", "The high watermark of a replica never goes back."
+    SAME_CONTENT = (
+        "SameContent",
+        "A reader of committed records gets the same from each in-sync replica; if compacted, the same last values.",
+    )
+    REPAIR = "Repair", "No healthy replica is copied again, and no replica again and again."
+    HIGH_WATERMARK = "HighWatermark", "The high watermark of a replica never goes back, unless it is copied again."
     SURVIVAL = (
         "Survival",
         "Some disk has each replicated record, unless mishaps of the disks have destroyed all copies.",

@@ -24,7 +24,7 @@ from corral.simulation.kafka.client import KafkaClient
 from corral.simulation.kafka.connection import NEWEST, answered
 from corral.simulation.kafka.invariants import Invariant
 from corral.simulation.kafka.routes import RETRY_S, Routes
-from corral.simulation.kafka.testimony import PARTITIONS, TOPIC, Outcome, Sent, Transaction
+from corral.simulation.kafka.testimony import PARTITIONS, Outcome, Sent, Transaction
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -116,11 +116,15 @@ class Producer(KafkaClient):
         self._sequences[partition] += len(records)
         return batch
 
+    def make_record(self, number: int, sent: Sent) -> Record:
+        """The record with a number in its batch."""
+        return Record(number, self.wall_ms, None, sent.value)
+
     def _make_request(self, batch: _Batch) -> ProduceRequest:
         assert self._identity is not None
         producer_id, epoch = self._identity
         data = build_batch(
-            [Record(n, self.wall_ms, None, each.value) for n, each in enumerate(batch.records)],
+            [self.make_record(number, each) for number, each in enumerate(batch.records)],
             attributes=TRANSACTIONAL if self.transactional_id else 0,
             producer_id=producer_id,
             producer_epoch=epoch,
@@ -134,7 +138,7 @@ class Producer(KafkaClient):
             v3_and_below_transactional_id=self.host.name,
             v3_and_below_producer_id=self._identity[0],
             v3_and_below_producer_epoch=self._identity[1],
-            v3_and_below_topics=[AddPartitionsToTxnTopic(name=TOPIC, partitions=list(partitions))],
+            v3_and_below_topics=[AddPartitionsToTxnTopic(name=self.routes.topic, partitions=list(partitions))],
         )
 
     def _end_request(self, *, commits: bool) -> EndTxnRequest:

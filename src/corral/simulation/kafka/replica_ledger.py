@@ -6,6 +6,7 @@ the same there.
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.metadata.internal_topics import INTERNAL_TOPICS
@@ -27,14 +28,17 @@ Key = tuple[bytes, int]
 """The id of a topic, and the number of a partition."""
 
 _STEPS_BETWEEN_LOOKS: Final = 4
+_RECOPIES_MAX: Final = 3
+"""Of one replica in one leader epoch. The limit of a removal can pass while a copy begins."""
 
 
 class _Seen:
     """How far the log of one replica was compared."""
 
-    __slots__ = ("cursor", "high_watermark", "leader_epoch", "losses", "partition_epoch")
+    __slots__ = ("cursor", "high_watermark", "leader_epoch", "losses", "partition_epoch", "recopies")
 
-    def __init__(self) -> None:
+    def __init__(self, recopies: int) -> None:
+        self.recopies = recopies
         self.high_watermark = 0
         self.leader_epoch = -1
         self.losses = 0
@@ -57,6 +61,15 @@ class ReplicaLedger:
         self._is_closed = False
         self.on_undecidable: Callable[[History, list[Batch]], None] = lambda *_: None
         """Gets the batches that a new leader lacks, if no controller could have known that."""
+        self.on_accepted: Callable[[], None] = lambda: None
+        """Called when a leader lacks records, and the operator has accepted that."""
+        self.accepted: set[tuple[str, int]] = set()
+        """The partitions for which the operator has asked for an unclean election."""
+        self.requested: set[tuple[str, str, int]] = set()
+        """Host, topic and partition of the replicas that the operator wanted to have copied again."""
+        self.may_miss_removals = True
+        """Whether a replica with an intact disk may lack tombstones that its leader has removed."""
+        self._recopies: Counter[tuple[str, History, int]] = Counter()
 
     @property
     def histories(self) -> Iterable[History]:
@@ -86,11 +99,12 @@ class ReplicaLedger:
         seen_replicas = self._seen
         for partition in program.broker.replicas:
             seen = seen_replicas.get(partition)
-            if seen is None:
-                if partition.log.gap_offset is not None and not partition.is_leader:
-                    # The replica knows of its damage, and has yet to truncate it.
+            if seen is None or seen.recopies != partition.recopies:
+                if _awaits_repair(partition):
                     continue
-                seen = seen_replicas[partition] = _Seen()
+                if partition.recopies:
+                    self._check_recopy(computer, partition)
+                seen = seen_replicas[partition] = _Seen(partition.recopies)
                 self._check_for_hole(computer.host.name, partition)
             if partition.leader_epoch != seen.leader_epoch:
                 if partition.leader_epoch < seen.leader_epoch:
@@ -122,9 +136,25 @@ class ReplicaLedger:
 
     def _check_for_hole(self, host: str, partition: Partition) -> None:
         replicated = self._replicated.get((partition.topic_id, partition.index))
-        hole = None if replicated is None else replicated.holes.pop(host, None)
-        if replicated and hole is not None and hole < min(partition.log.end_offset, replicated.end_offset):
+        if replicated is None:
+            return
+        replicated.doubts.pop(host, None)
+        hole = replicated.holes.pop(host, None)
+        # The broker reports what it lacks of the head; the comparison of the replicas shows whether that is repaired.
+        given_up = partition.log.start_offset if len(partition.replicas) == 1 else replicated.start_offset
+        first = max(partition.log.lost_head_end, given_up)
+        if hole is not None and first <= hole < min(partition.log.end_offset, replicated.end_offset):
             self._broke(Invariant.EQUAL_REPLICAS, f"{host} has not noticed that {replicated} lacks offset {hole}")
+
+    def _check_recopy(self, computer: BrokerComputer, partition: Partition) -> None:
+        host, replicated = computer.host.name, self._of(partition)
+        computer.trace.counts["replica copied again"] += 1
+        self._recopies[key := (host, replicated, partition.leader_epoch)] += 1
+        has_reason = computer.mishaps or replicated.losses or (host, partition.topic, partition.index) in self.requested
+        if not (has_reason or (replicated.is_compacted and self.may_miss_removals)):
+            self._broke(Invariant.REPAIR, f"{host} copies {replicated} again, although its log was intact")
+        elif self._recopies[key] > _RECOPIES_MAX:
+            self._broke(Invariant.REPAIR, f"{host} has copied {replicated} {self._recopies[key]} times from one leader")
 
     def may_be_lost(self, sent: Sent) -> bool:
         """Whether a record may be missing although it was acknowledged: another leader has begun without it.
@@ -155,6 +185,9 @@ class ReplicaLedger:
         end = replicated.intact_end(partition.log.directory)
         if partition.topic == TOPIC and self._was_unclean(partition.index, epoch, replicated):
             replicated.lose(epoch, end)
+        elif end < replicated.end_offset and (partition.topic, partition.index) in self.accepted:
+            replicated.lose(epoch, end)
+            self.on_accepted()
         elif end < replicated.end_offset and len(replicated.shortened) >= 2:
             # Two such replicas look like two that were only killed, and those must serve without the third.
             self.on_undecidable(replicated, replicated.lose(epoch, end))
@@ -179,7 +212,7 @@ class ReplicaLedger:
                 return
             seen.losses = len(replicated.losses)
             seen.high_watermark = min(seen.high_watermark, high_watermark, *(at for _, at in replicated.losses))
-        if high_watermark < seen.high_watermark and not _is_compacted_away(replicated, partition, high_watermark):
+        if high_watermark < seen.high_watermark and not _has_lost_epochs(replicated, partition, high_watermark):
             self._broke(
                 Invariant.HIGH_WATERMARK,
                 f"that of {partition!r} on {host} goes back from {seen.high_watermark} to {high_watermark}",
@@ -212,10 +245,18 @@ def _lacks(term: Term, sent: Sent, offset: int, leaders: dict[int, Term]) -> boo
     return epoch in leaders and leaders[epoch].host != f"broker-{sent.leader}"
 
 
-def _is_compacted_away(replicated: History, partition: Partition, offset: int) -> bool:
-    """Whether a follower has to fetch again from an offset, because its leader has no record of that epoch left."""
+def _awaits_repair(partition: Partition) -> bool:
+    """Whether a follower knows that its log is incomplete, and has yet to set it aside."""
+    log = partition.log
+    lacks_head = log.lost_head_end and not partition.gives_up_head
+    is_incomplete = log.gap_offset is not None or lacks_head or log.manifest.content.needs_recopy
+    return bool(is_incomplete) and not partition.is_leader
+
+
+def _has_lost_epochs(replicated: History, partition: Partition, offset: int) -> bool:
+    """Whether a follower has to cut at an offset, because damage has cost its leader the epoch of compacted records."""
     batch, term = replicated.batches.get(offset), replicated.leaders.get(partition.leader_epoch)
-    if not replicated.is_compacted or partition.is_leader or batch is None or term is None:
+    if not (replicated.is_compacted and replicated.has_lost_epochs) or partition.is_leader or not batch or not term:
         return False
     return batch.leader_epoch not in dict(term.epochs)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.server.config.reading import read
-from corral.simulation.kafka import growth, workloads
+from corral.simulation.kafka import growth, same_content, workloads
 from corral.simulation.kafka.administrator import Administrator
 from corral.simulation.kafka.availability import Availability
 from corral.simulation.kafka.checkers import check_logs, check_survivors
@@ -27,11 +27,12 @@ from corral.simulation.kafka.consumers import Auditor
 from corral.simulation.kafka.elections import Elections
 from corral.simulation.kafka.faults import BrokerNemesis
 from corral.simulation.kafka.invariants import Invariant
+from corral.simulation.kafka.operators import Operator
 from corral.simulation.kafka.plain_producers import ALL, LEADER, PlainProducer
 from corral.simulation.kafka.processors import TIMEOUT_MS, Processor
 from corral.simulation.kafka.producers import Producer, TransactionalProducer
 from corral.simulation.kafka.replica_ledger import ReplicaLedger
-from corral.simulation.kafka.scenarios import Scenario, draw_scenario
+from corral.simulation.kafka.scenarios import LONG_WAIT_MS, Scenario, draw_scenario
 from corral.simulation.kafka.survival import Survival, Voters, Warnings
 from corral.simulation.kafka.testimony import Sent, Testimony
 from corral.simulation.world.disk import Fate
@@ -103,6 +104,10 @@ class Simulation(World):
         ]
         addresses = ",".join(f"{each.host.address}:{COORDINATION_PORT}" for each in coordination)
         self._ledger = ReplicaLedger(self.broke, elections, compacts=scenario.compacts)
+        self._ledger.on_accepted = lambda: self._records_lost("the operator has accepted it")
+        # A copy that a reassignment has begun has to begin again if its leader changes.
+        waits = scenario.removal_wait_ms in (None, LONG_WAIT_MS) and not (scenario.has_administrator or scenario.grows)
+        self._ledger.may_miss_removals = not waits
 
         def look_at_node(computer: NodeComputer) -> None:
             elections.look(computer)
@@ -154,6 +159,16 @@ class Simulation(World):
             workers.append(self._client(Administrator, "administrator", broker_ids=range(1, scenario.brokers + 1)))
         self._workers = workers
         self.clients = [*workers, self._client(Auditor, "auditor", all_is_written=self._is_all_written)]
+        if scenario.has_operator:
+            operator = self._client(
+                Operator,
+                "operator",
+                computers=self.brokers,
+                ledger=self._ledger,
+                is_in_outage=lambda: self.nemesis.is_in_outage,
+                before_step=self.compare_replicas,
+            )
+            self.clients = [*self.clients, operator]
         outages = Outages(
             self.timeline,
             self.computers,
@@ -239,10 +254,17 @@ class Simulation(World):
         lacks = [each.host.name for each in self.clients if not each.is_over]
         if self.scenario.grows:
             lacks.append(growth.what_lacks(self.brokers))
-        return ", ".join(filter(None, [self._availability.what_lacks_at_the_end(), *lacks]))
+        lacking = ", ".join(filter(None, [self._availability.what_lacks_at_the_end(), *lacks]))
+        return lacking or same_content.what_lacks(self.brokers)
+
+    def compare_replicas(self) -> None:
+        """Check what consumers would get from the replicas in each ISR now."""
+        if not self._may_fork:
+            same_content.check_same_content(self.brokers, self.broke)
 
     def check(self) -> None:
         """See the base class."""
+        self.compare_replicas()
         self._survival.check()
         if not self._has_lost:
             check_logs(self.testimony, self.broke, self._may_be_lost)

@@ -11,6 +11,8 @@ from corral.simulation.kafka.faults import DECLINE, OUTAGE, POWER_OF_ONE
 
 MILD: Final = ("break connections", "slow link", "slow disk", "kill client")
 """Faults that stop no broker."""
+LONG_WAIT_MS: Final = 10**9
+"""No replica is away for so long, even by a clock that jumps."""
 SECONDS: Final = 10.0
 """The default length of a simulation."""
 
@@ -44,6 +46,10 @@ class Scenario:
     """Whether replicas may lead that are not in sync. Then there are plain producers only."""
     has_administrator: bool = False
     """Whether somebody changes topics and replicas all the time."""
+    has_operator: bool = False
+    """Whether files are removed, emptied and restored, brokers stay down, and losses are accepted."""
+    removal_wait_ms: int | None = None
+    """``log.cleaner.replica.wait.max.ms``. With a value, a producer writes tombstones and markers that go soon."""
     grows: bool = False
     """Whether the last broker joins late, with ``auto.balance.enable``."""
     seconds: float = SECONDS
@@ -110,6 +116,21 @@ def _with_workloads(seed: int, scenario: Scenario) -> Scenario:
     )
 
 
+def _with_operator(seed: int, scenario: Scenario) -> Scenario:
+    """Add an operator to some scenarios, with logs of many segments. Its producer replaces another client."""
+    rng = random.Random(f"{seed} operator")
+    if rng.random() < 0.65 or not (scenario.faults and scenario.outages):
+        return scenario
+    return replace(
+        scenario,
+        has_operator=True,
+        removal_wait_ms=rng.choice((0, 500, LONG_WAIT_MS)),
+        segment_bytes=scenario.segment_bytes or 1000,
+        members=max(scenario.members - 1, 1),
+        transactional_producers=max(scenario.transactional_producers, 1),
+    )
+
+
 def draw_scenario(
     seed: int, *, seconds: float = SECONDS, faults: bool = True, brokers: int | None = None, kraft: bool = False
 ) -> Scenario:
@@ -147,7 +168,7 @@ def draw_scenario(
         return replace(
             scenario, elects_unclean=True, plain_producers=2, producers=0, transactional_producers=0, members=0
         )
-    scenario = _with_workloads(seed, scenario)
+    scenario = _with_operator(seed, _with_workloads(seed, scenario))
     # In the place of others, so that a simulation costs the same.
     processors = chance.randint(0, scenario.transactional_producers)
     return replace(

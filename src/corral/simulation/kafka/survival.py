@@ -145,6 +145,7 @@ class Survival:
                 self._find_hole(broker, history, mishap)
             elif all(each in mishap.volumes or not (each / str(history)).exists() for each in broker.volumes):
                 history.holes.pop(name, None)
+                history.doubts.pop(name, None)
             if _intact_end(broker, history) >= before:
                 continue
             if mishap.fate is Fate.OLD_COPY or (mishap.damage is not None and not mishap.damage.data):
@@ -154,7 +155,7 @@ class Survival:
                     self._report(history, best)
                 history.lose(max(history.leaders, default=0) + 1, best)
                 # The best log may lead with a gap, and keep the records after it.
-                history.is_compacted |= bool(history.holes)
+                history.is_compacted |= bool(history.holes or history.doubts)
                 self._lost("no replica is intact")
         self._forget_destroyed()
 
@@ -165,6 +166,15 @@ class Survival:
             end = ends.get(base, base if mishap.damage and mishap.damage.path.name == f"{base:020}.log" else before)
             if end < min(before, history.holes.get(name, history.end_offset)):
                 history.holes[name] = end
+        damage = mishap.damage
+        if damage and damage.path.match(f"{history}/leader-epoch-checkpoint"):
+            history.has_lost_epochs = True
+        if damage and damage.path.parent.name == str(history) and history.is_compacted and not damage.removes:
+            # Nothing shows which of a segment and the manifest is the old one.
+            if damage.path.name == "corral-manifest" and damage.path.stat().st_size and not damage.offset:
+                history.doubts[name] = 0
+            elif damage.path.suffix == ".log" and not (damage.offset or damage.data):
+                history.doubts[name] = min(int(damage.path.stem), history.doubts.get(name, history.end_offset))
 
     def _report(self, history: History, best: int) -> None:
         self._broke(
@@ -234,7 +244,7 @@ class Survival:
 
 def _intact_end(broker: BrokerComputer, history: History) -> int:
     end = max(history.intact_end(volume / str(history)) for volume in broker.volumes)
-    return min(end, history.holes.get(broker.host.name, end))
+    return min(end, history.holes.get(broker.host.name, end), history.doubts.get(broker.host.name, end))
 
 
 def _segments(broker: BrokerComputer, history: History) -> list[tuple[int, str]]:

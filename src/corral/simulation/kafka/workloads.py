@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from corral.simulation.kafka.classic_members import ClassicMember
 from corral.simulation.kafka.cleaned_topic import CleanedTopicClient
 from corral.simulation.kafka.consumers import SESSION_TIMEOUT_S, Member, Ownership
+from corral.simulation.kafka.keyed_transactions import KeyedTransactionalProducer
 from corral.simulation.kafka.quiet_consumers import QuietConsumer
 from corral.simulation.kafka.share_members import LOCK_MS, Queue, ShareMember
 
@@ -38,6 +39,8 @@ def clients(scenario: Scenario, make: Callable[..., KafkaClient], all_is_sent: C
         made.append(make(QuietConsumer, "quiet"))
     if scenario.cleanup:
         made.append(make(CleanedTopicClient, "keyed", cleanup=scenario.cleanup))
+    if scenario.removal_wait_ms is not None:
+        made.append(make(KeyedTransactionalProducer, "keyed-transactions"))
     return made
 
 
@@ -55,6 +58,8 @@ def broker_settings(scenario: Scenario) -> dict[str, str]:
         settings |= dict.fromkeys(
             ("log.cleaner.backoff.ms", "log.initial.task.delay.ms", "log.retention.check.interval.ms"), "500"
         )
+    if scenario.removal_wait_ms is not None:
+        settings |= {"log.cleaner.replica.wait.max.ms": str(scenario.removal_wait_ms), "log.cleaner.backoff.ms": "300"}
     return settings
 
 

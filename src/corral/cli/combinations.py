@@ -34,6 +34,7 @@ RULES: Final = {
         Rule("--secure", needs="--kraft"),
     ),
     "cluster status": (Rule("--bootstrap-server", excludes="TARGET"), Rule(_SSH, needs="TARGET")),
+    "cluster verify": (Rule("--bootstrap-server", excludes="TARGET"), Rule(_SSH, needs="TARGET")),
     "console": (Rule("--role", needs="--new-user"),),
     "doctor": (Rule("--bootstrap-server --zookeeper", excludes="TARGET"), Rule("--zookeeper", excludes="-b")),
     "replicator monitor": (

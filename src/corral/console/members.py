@@ -12,12 +12,13 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlencode
 
+from corral.client.membership import configured_members
 from corral.client.session.addresses import parse_hosts
 from corral.console.errors import ConsoleError, UnavailableError
 from corral.console.words import WORDS, ask_word
 from corral.system import timeouts
 from corral.system.http.client import fetch
-from corral.system.net.address import Address, split_address
+from corral.system.net.address import Address
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -26,7 +27,6 @@ if TYPE_CHECKING:
     from corral.console.channel import Channel
 
 _RESPONSE_BYTES_MAX: Final = 256 << 20
-_ANY: Final = ("0.0.0.0", "::", "")
 _ONLY_CORRAL: Final = (
     "This server cannot tell. A Corral server tells it to the console that runs beside it (console.port in its "
     "configuration), and to others through its admin port (admin.serverPort there, --admin-port here)."
@@ -113,9 +113,13 @@ async def find_members(
     voters = 0
     if client is not None:
         text = (await client.get_config()).data.decode("utf-8", "replace")
-        members = [member for line in text.splitlines() if (member := _parse(line, admin_port)) is not None]
-        servers = [line.partition(";")[0] for line in text.splitlines() if line.startswith("server.")]
-        voters = sum(not server.endswith(":observer") for server in servers)
+        configured = configured_members(text)
+        members = [
+            Member(each.host, each.client_port, each.server_id, each.is_participant, admin_port)
+            for each in configured
+            if each.client_port is not None
+        ]
+        voters = sum(each.is_participant for each in configured)
     if tls is not None:
         # Members mostly have the same ports. Others in the ensemble's configuration are those without TLS.
         secured = {each.port for each in given}
@@ -125,19 +129,3 @@ async def find_members(
         beside = next((i for i, each in enumerate(members) if each.port == given[0].port), 0)
         members[beside] = replace(members[beside], admin_port=None, own=own)
     return members
-
-
-def _parse(line: str, admin_port: int | None) -> Member | None:
-    """A server in the text of ``/zookeeper/config``: ``server.1=host:2888:3888:participant;0.0.0.0:2181``."""
-    key, _, value = line.partition("=")
-    if not key.startswith("server."):
-        return None
-    peers, *clients = value.split(";")
-    if not clients or not clients[0]:
-        # The address for clients is only in the server's own file.
-        return None
-    host, port = split_address(clients[0])
-    if host in _ANY:
-        host = peers.split("|")[0].rsplit(":", 3)[0]
-    is_participant = not peers.endswith(":observer")
-    return Member(host.strip("[]"), port, int(key.removeprefix("server.")), is_participant, admin_port)

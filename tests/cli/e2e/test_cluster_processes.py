@@ -165,6 +165,9 @@ def test_life_of_a_cluster(directory: Path) -> None:
     wait_until(lambda: damage() == ("failing", [2], ["single"]), "new leaders are elected", PATIENCE_S)
     assert run("cluster", "start", directory).exit_code == 0
     assert run("cluster", "status", directory).exit_code == 0
+    result = run("cluster", "verify", directory)
+    assert result.exit_code == 0, result.output
+    assert "Partitions: 6 equal, 0 different, 0 not compared; 3 with only one replica\nEnsemble: equal" in result.output
 
     broker = directory / "brokers" / "1"
     wait_until(lambda: run("status", broker).exit_code == 0, "the broker serves", PATIENCE_S)

@@ -71,6 +71,7 @@ BROKER_COMMANDS = [
     ),
     (f"registry --port 0 {KAFKA}", "registry is ready"),
     (f"cluster status {KAFKA}", ""),
+    (f"cluster verify --topic {{name}} {KAFKA}", "Result: equal"),
     # It asks the cluster for its ids before it looks at the rack.
     ("cluster add-broker . --rack a --command-config {file}", "Error: --rack needs broker.rack"),
     (f"cluster balance {KAFKA}", "Nothing to move"),
@@ -98,6 +99,7 @@ ZOOKEEPER = "--zookeeper {zookeeper} --client-configuration {file}"
 ZOOKEEPER_COMMANDS = [
     (f"shell {ZOOKEEPER} whoami", "{identity}"),
     (f"shell {ZOOKEEPER} create /{{name}} of-{{name}}", "Created"),
+    ("cluster verify --zookeeper {zookeeper}/{name} --client-configuration {file}", "Ensemble: equal"),
     (f"ensemble move-leader 1 {ZOOKEEPER}", "Error: .*not in an ensemble"),
     ("doctor {zookeeper} --client-configuration {file}", "nothing is wrong"),
     ("console shop={zookeeper} --port 0 --users {home}/users --client-configuration {file}", "of-{name}"),

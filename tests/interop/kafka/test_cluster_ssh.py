@@ -84,5 +84,9 @@ def test_secured_nodes(tmp_path: Path, monkeypatch) -> None:
             assert result.exit_code == 0, result.output
             result = CliRunner().invoke(corral, ["topic", "create", "t", "--command-config", "hosts-admin.properties"])
             assert result.output == "t: created\n"
+            result = run("verify", "hosts", *remote)
+            assert result.exit_code == 0, result.output
+            assert "Partitions: 1 equal" in result.output
+            assert "Ensemble: equal" in result.output
         finally:
             assert run("stop", "hosts", *remote).exit_code == 0

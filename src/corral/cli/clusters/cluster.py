@@ -14,6 +14,7 @@ from corral.cli.advice import complete_advice
 from corral.cli.clusters import scaling
 from corral.cli.clusters.member_table import print_members, print_quorum
 from corral.cli.clusters.options import checked_target, listen_options, remote_options, target_argument
+from corral.cli.clusters.verify import verify
 from corral.cli.combinations import given_options
 from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors
 from corral.cli.output import TERMINAL, print_json, print_rows
@@ -42,7 +43,7 @@ SYNC_LIMIT_S: Final = 60.0
 _CREDENTIALS: Final = "--command-config -X"
 
 
-@click.group(commands=scaling.COMMANDS)
+@click.group(commands=[*scaling.COMMANDS, verify])
 def cluster() -> None:
     """Configure, start, check, restart and stop a cluster of brokers with its coordination service.
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import signal
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -15,6 +14,7 @@ from prompt_toolkit.patch_stdout import patch_stdout
 from corral.cli.shell.completion import ShellCompleter
 from corral.cli.shell.errors import CommandError
 from corral.client import State
+from corral.system.user_state import state_directory
 
 if TYPE_CHECKING:
     from corral.cli.shell.shell import Shell
@@ -32,10 +32,7 @@ class _History(FileHistory):
 
 def history_file() -> Path:
     """The file of the history. Creates it and its directory; only the owner can read it."""
-    state = os.environ.get("XDG_STATE_HOME", "")
-    # A relative path in that variable must be ignored.
-    home = Path(state) if Path(state).is_absolute() else Path.home() / ".local" / "state"
-    path = home / "corral" / "shell_history"
+    path = state_directory() / "shell_history"
     path.parent.mkdir(parents=True, exist_ok=True)
     path.touch(mode=0o600)
     return path

@@ -1,0 +1,256 @@
+"""One attempt to compare the replicas of a partition: which offsets are read, and which differences are legitimate."""
+
+from __future__ import annotations
+
+import asyncio
+import tempfile
+import time
+from collections import Counter
+from contextlib import closing
+from itertools import pairwise
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from corral.kafka.admin.configs import ConfigResource, ConfigType, describe_configs
+from corral.kafka.protocol.partitions import EARLIEST
+from corral.kafka.protocol.primitives import ProtocolError
+from corral.ops.verify.batches import decode_records
+from corral.ops.verify.keys import KeyLog
+from corral.ops.verify.lockstep import Comparison, all_of, windows
+from corral.ops.verify.replica import EARLIEST_LOCAL, LATEST_TIERED
+from corral.ops.verify.results import DifferenceError, MovedError, NotComparableError, UnreadableError, name_brokers
+from corral.system import timeouts
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from corral.kafka.admin.configs import ConfigEntry
+    from corral.kafka.client.client import KafkaClient
+    from corral.ops.verify.batches import Record
+    from corral.ops.verify.keys import Suspect
+    from corral.ops.verify.replica import Replica
+
+POLICY_KEYS: Final = ("cleanup.policy", "retention.ms", "retention.bytes", "remote.storage.enable")
+_CLOCK_SKEW_MS: Final = 60_000
+"""The clock of a broker may be ahead of this machine's by this much."""
+_SUSPECTS_MAX: Final = 100
+_BATCH_PREFIX_BYTES: Final = 21
+_NO_SETTINGS: Final = (
+    "the replicas do not have the same offsets, and the topic's settings cannot be read (DESCRIBE_CONFIGS)"
+)
+
+
+class Policy(NamedTuple):
+    """The settings of a topic by which its replicas may rightly differ."""
+
+    compacts: bool
+    deletes: bool
+    retention_ms: int
+    retention_bytes: int
+    is_tiered: bool
+
+    @classmethod
+    def of(cls, entries: Mapping[str, ConfigEntry]) -> Policy:
+        """From the entries for :data:`POLICY_KEYS`."""
+        values = {key: entry.value for key, entry in entries.items() if entry.value is not None}
+        policy = values.get("cleanup.policy", "delete")
+        retention = (int(values.get(key, -1)) for key in ("retention.ms", "retention.bytes"))
+        is_tiered = values.get("remote.storage.enable", "").lower() == "true"
+        return cls("compact" in policy, "delete" in policy, next(retention), next(retention), is_tiered)
+
+
+class _NeedsKeysError(Exception):
+    """The replicas are compacted differently, so their keys must be followed from the start."""
+
+
+class PartitionAttempt:
+    """Compares replicas that are in sync. The leader is the first, if it is among them."""
+
+    def __init__(self, client: KafkaClient, topic: str, replicas: Sequence[Replica], policy: Policy | None) -> None:
+        """``policy`` is None if the settings are not known. Then only equal logs can be judged."""
+        self._client = client
+        self._topic = topic
+        self._replicas = replicas
+        self._policy = policy
+        self._is_tiered = policy is not None and policy.is_tiered
+        self._starts: dict[int, int] = {}
+        """By broker, where its own files begin."""
+        self._newest_ms: dict[int, int] = {}
+        """The largest timestamp of each range that not all replicas have, by its end."""
+        self._sizes: Counter[int] = Counter()
+
+    async def run(self) -> range:
+        """The offsets that are equal. Raises the errors of :mod:`~corral.ops.verify.results`."""
+        replicas, policy = self._replicas, self._policy
+        stable, end = await self._choose_ends()
+        stuck = {each.broker: each.bounds.stable for each in replicas if each.bounds.stable < stable}
+        common_stable = min(stable, *stuck.values()) if stuck else stable
+        firsts = dict(self._starts)
+        if self._is_tiered:
+            # All replicas share the store, so one reads it.
+            firsts[replicas[0].broker] = min(replicas[0].bounds.start, firsts[replicas[0].broker])
+        for replica in replicas:
+            replica.start = firsts[replica.broker]
+        start = min(firsts.values())
+        if policy is not None and policy.compacts and not policy.deletes:
+            # Nothing moves the start of such a log. A replica that begins later must have the same last values.
+            firsts = dict.fromkeys(firsts, start)
+        common = min(max(firsts.values()), end)
+        for low, high in pairwise(
+            sorted({each for each in (*firsts.values(), common_stable, common) if each <= common})
+        ):
+            present = [each for each in replicas if firsts[each.broker] <= low]
+            await self._compare(present, range(low, high), committed=high <= common_stable, is_head=True)
+        late = await self._unexplained_starts(start) if common > start else {}
+        self._check_starts(start, {broker: None for broker, size in late.items() if size is None})
+        # A transaction that began before a replica's first offset is open from there on.
+        stuck = {broker: offset for broker, offset in stuck.items() if offset > common or not common}
+        settled = range(common, max(common, common_stable))
+        try:
+            await self._compare(replicas, settled, committed=True, on_gap=self._demand_keys)
+        except _NeedsKeysError:
+            await self._compare_keys(settled, is_stuck=bool(stuck))
+        if stuck:
+            others = {each.broker for each in replicas} - stuck.keys()
+            reason = f"a transaction is open on {name_brokers(stuck)}, and has ended on {name_brokers(others)}"
+            raise DifferenceError(min(stuck.values()), f"{reason}: read_committed consumers stop there")
+        await self._compare(replicas, range(settled.stop, end), committed=False)
+        self._check_starts(start, late)
+        return range(start, end)
+
+    async def _choose_ends(self) -> tuple[int, int]:
+        """The highest last stable offset and high watermark. It waits until each replica has reached the latter."""
+
+        async def probe(replica: Replica) -> None:
+            replica.is_tiered = self._is_tiered
+            start = await replica.list_offset(EARLIEST_LOCAL) if self._is_tiered else -1
+            self._starts[replica.broker] = start if start >= 0 else await replica.list_offset(EARLIEST)
+            await replica.probe(self._starts[replica.broker])
+
+        await all_of(map(probe, self._replicas))
+        stable = max(each.bounds.stable for each in self._replicas)
+        end = max(each.bounds.high_watermark for each in self._replicas)
+        backoff = self._client.backoff(timeouts.request_s())
+        while behind := [each for each in self._replicas if each.bounds.high_watermark < end]:
+            if backoff.expired:
+                broker, reached = behind[0].broker, behind[0].bounds.high_watermark
+                raise UnreadableError(broker, f"broker {broker} serves only up to offset {reached} of {end}")
+            await asyncio.sleep(backoff.next())
+            await all_of(map(probe, behind))
+        return stable, end
+
+    def _may_have_gaps(self) -> bool:
+        if self._policy is None:
+            raise NotComparableError(_NO_SETTINGS)
+        return self._policy.compacts
+
+    def _demand_keys(self) -> bool:
+        if self._may_have_gaps():
+            raise _NeedsKeysError
+        return False
+
+    async def _compare(
+        self,
+        replicas: Sequence[Replica],
+        offsets: range,
+        *,
+        committed: bool,
+        is_head: bool = False,
+        on_gap: Callable[[], bool] | None = None,
+        on_records: Callable[[list[Record], int], None] | None = None,
+    ) -> None:
+        brokers = [each.broker for each in replicas]
+        comparison = Comparison(
+            brokers, offsets, committed=committed, on_gap=on_gap or self._may_have_gaps, on_records=on_records
+        )
+        is_measured = len(set(self._starts.values())) > 1
+        async for window in windows(replicas, offsets, committed=committed):
+            try:
+                comparison.add(window)
+            except ProtocolError as error:
+                raise NotComparableError(f"a transaction marker cannot be decoded: {error}") from error
+            if is_head:
+                times = [batch.max_timestamp for batches in window for batch in batches]
+                self._newest_ms[offsets.stop] = max([self._newest_ms.get(offsets.stop, -1), *times])
+            for broker, batches in zip(brokers, window, strict=True) if is_measured else ():
+                self._sizes[broker] += sum(_BATCH_PREFIX_BYTES + len(batch.body) for batch in batches)
+
+    # Logs that begin at different offsets
+
+    async def _unexplained_starts(self, start: int) -> dict[int, int | None]:
+        """The brokers that lack records which have not expired, each with the size from which that is legitimate."""
+        if self._policy is None:
+            raise NotComparableError(_NO_SETTINGS)
+        stored_end = start
+        if self._is_tiered:
+            leader = self._replicas[0]
+            stored_end = max(await leader.list_offset(LATEST_TIERED) + 1, self._starts[leader.broker])
+        late: dict[int, int | None] = {}
+        for broker, first in self._starts.items():
+            if first <= stored_end:
+                continue
+            # Each broker has its own defaults.
+            resource = ConfigResource(ConfigType.TOPIC, self._topic)
+            configs, _ = (await describe_configs(self._client, [resource], POLICY_KEYS, asked=broker)).split()
+            policy = Policy.of(configs[resource]) if configs else self._policy
+            newest_ms = max((ms for end, ms in self._newest_ms.items() if stored_end < end <= first), default=-1)
+            has_expired = 0 <= policy.retention_ms <= time.time() * 1000 + _CLOCK_SKEW_MS - newest_ms
+            # Compaction shrinks a log after retention has measured it.
+            if policy.deletes and (has_expired or (policy.compacts and policy.retention_bytes >= 0)):
+                continue
+            late[broker] = policy.retention_bytes if policy.deletes and policy.retention_bytes >= 0 else None
+        return late
+
+    def _check_starts(self, start: int, late: Mapping[int, int | None]) -> None:
+        lacking = {
+            broker: self._starts[broker] for broker, size in late.items() if size is None or self._sizes[broker] < size
+        }
+        if lacking:
+            first = min(lacking.values())
+            brokers = name_brokers(broker for broker, offset in lacking.items() if offset == first)
+            have = name_brokers(broker for broker, offset in self._starts.items() if offset < first)
+            reason = f"the records before offset {first} are missing on {brokers}, and are on {have}"
+            raise DifferenceError(start, f"{reason}; retention does not explain that")
+
+    # Logs that are compacted differently
+
+    async def _compare_keys(self, offsets: range, *, is_stuck: bool) -> None:
+        replicas = self._replicas
+        try:
+            with closing(KeyLog(len(replicas))) as keys:
+                await self._compare(replicas, offsets, committed=True, on_records=keys.add)
+                if is_stuck:
+                    return
+                # A cleaner may have removed a record for one that came after the chosen end. Such keys are left out.
+                later = range(offsets.stop, max(each.bounds.stable for each in replicas))
+                await self._compare(
+                    replicas, later, committed=True, on_records=lambda records, _: keys.add(records, keys.everyone)
+                )
+                suspects = await keys.suspects(_SUSPECTS_MAX)
+        except OSError as error:
+            raise NotComparableError(
+                f"cannot keep the keys in {tempfile.gettempdir()}: {error.strerror}; see TMPDIR"
+            ) from error
+        for suspect in suspects:
+            await self._confirm(suspect)
+        if len(suspects) == _SUSPECTS_MAX:
+            raise MovedError("compaction has removed records while they were compared")
+
+    async def _confirm(self, suspect: Suspect) -> None:
+        """Raise DifferenceError if a replica still has its last value of the key.
+
+        A cleaner removes a key's records in order. So that replica has removed no later record while it was read.
+        """
+        for replica, offset in zip(self._replicas, suspect.last_values, strict=True):
+            if offset is None:
+                continue
+            batches, _ = await replica.read(offset, committed=True, max_bytes=1)
+            for found, key, _, _, _ in decode_records(batches[0]) if batches else ():
+                if found == offset:
+                    sides: dict[int | None, list[int]] = {}
+                    for each, last in zip(self._replicas, suspect.last_values, strict=True):
+                        sides.setdefault(last, []).append(each.broker)
+                    states = [
+                        f"{'no value' if last is None else f'the value of offset {last}'} on {name_brokers(brokers)}"
+                        for last, brokers in sides.items()
+                    ]
+                    raise DifferenceError(suspect.first_offset, f"the key has {', and '.join(states)}", key)

@@ -36,6 +36,7 @@ from bench.kafka import (
     stalls,
     validation,
     verifying,
+    verifying_replicas,
 )
 from bench.kafka import failover as broker_failover
 from bench.zookeeper import (
@@ -94,6 +95,7 @@ _MEASUREMENTS: dict[str, Callable[[Bench, Million], list[Section]]] = {
     "validation": lambda bench, _: validation.measure(bench),
     "moving": lambda bench, _: moving.measure(bench),
     "verifying": lambda bench, _: verifying.measure(bench),
+    "cluster-verify": lambda bench, _: verifying_replicas.measure(bench),
     "registry": lambda bench, _: registry.measure(bench),
     "stalls": lambda bench, _: stalls.measure(bench),
     "controller": lambda bench, _: controller.measure(bench),

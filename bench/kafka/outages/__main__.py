@@ -29,6 +29,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--seed", type=int, default=1, help="of the schedule")
     add("--first", type=int, default=1, help="the number of the first outage")
     add("--outages", type=int, default=50, help="how many to play")
+    add("--steps", action="store_true", help="mix in an operator who mistreats files, or leaves a node down")
     add("--timeout", type=float, default=75, help="seconds until an operator steps in; longer on a busy machine")
     add("--base-dir", type=Path, help="where a directory for disks and logs is made; it stays after a failure")
     add("--save", action="store_true", help="merge this side's counts into bench/results.json")
@@ -43,9 +44,14 @@ def _counts(outcomes: list[Outcome]) -> dict[str, object]:
     times_s = [outcome.resumed_after_s for outcome in outcomes if outcome.resumed_after_s]
     return {
         "outages": len(outcomes),
-        "survived without a loss, a repeat or an operator": sum(outcome.is_survived for outcome in outcomes),
+        "survived without a loss, a repeat, unequal replicas or an operator": sum(
+            outcome.is_survived for outcome in outcomes
+        ),
         "with lost records (records)": f"{len(lost)} ({sum(lost)})",
         "with repeated records (records)": f"{len(repeated)} ({sum(repeated)})",
+        "with replicas that `cluster verify` did not find equal": sum(
+            each.replicas not in (None, "equal") for each in outcomes
+        ),
         "needed an operator": sum(bool(outcome.interventions) for outcome in outcomes),
         "of these, not recovered and not checked": len(outcomes) - len(verdicts),
         "two whole nodes waited for the third": f"{sum(waits)} of {len(waits)}",
@@ -72,7 +78,9 @@ def _save(side: str, title: str, outcomes: list[Outcome]) -> None:
 
 def _run(arguments: argparse.Namespace) -> int:
     side = CorralNode(arguments.corral.absolute()) if arguments.side == "corral" else ApacheNode()
-    outages = [draw(arguments.seed, arguments.first + index) for index in range(arguments.outages)]
+    outages = [
+        draw(arguments.seed, arguments.first + index, with_steps=arguments.steps) for index in range(arguments.outages)
+    ]
     if not outages:
         raise BenchError("--outages must be at least 1")
     if any(outage.cuts_power for outage in outages) and not can_mount():
@@ -84,7 +92,8 @@ def _run(arguments: argparse.Namespace) -> int:
     for title, count in _counts(outcomes).items():
         print(f"| {title} | {count} |")
     if arguments.save:
-        _save(side.name, f"{len(outages)} outages of seed {arguments.seed}, from number {arguments.first}", outcomes)
+        title = f"{len(outages)} outages of seed {arguments.seed}, from number {arguments.first}"
+        _save(side.name, title + ", with an operator's steps" * arguments.steps, outcomes)
     if any(outcome.waited_for_third or not outcome.is_survived for outcome in outcomes):
         return 1
     base.rmdir()

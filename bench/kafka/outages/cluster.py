@@ -1,8 +1,11 @@
 """Three nodes with two disks each, under a supervisor that restarts a node that has ended."""
 
 import os
+import re
 import select
 import signal
+import subprocess
+import sys
 from collections import Counter
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -27,6 +30,7 @@ group.initial.rebalance.delay.ms=0
 log.roll.ms=120000
 log.cleaner.dedupe.buffer.size=8388608
 """
+_SMALL_SEGMENTS = "log.roll.ms=8000\nlog.cleaner.backoff.ms=1000\n"
 _RESTARTS_MAX = 2
 _RESPONSE_S = 2.0
 _EXIT_S = 120.0
@@ -39,6 +43,8 @@ class Cluster:
     def __init__(self, side: BrokerSide, directory: Path, cleanup: ExitStack) -> None:
         self.flushes = False
         """Whether nodes that start from now on flush every record."""
+        self.has_small_segments = False
+        """Whether nodes that start from now on roll and compact their logs often."""
         self.running: dict[int, Broker] = {}
         self.exits: Counter[int] = Counter()
         """How often each node has ended by itself since the last kill."""
@@ -56,6 +62,7 @@ class Cluster:
 
     def start(self, node: int) -> None:
         properties = _SETTINGS + quorum_properties(self._ports) + "log.flush.interval.messages=1\n" * self.flushes
+        properties += _SMALL_SEGMENTS * self.has_small_segments
         log_dirs = ",".join(str(disk.data) for disk in self.disks[node])
         broker = Broker(self._side, self._directory, node, self._ports[node], properties, log_dirs)
         if self.flushes:
@@ -87,15 +94,15 @@ class Cluster:
                 os.kill(pid, number)
         return pids
 
-    def kill(self) -> None:
-        """Freeze all processes first, so that none sees another one die."""
-        for pid in self.send_signal(signal.SIGSTOP, *NODES):
+    def kill(self, *nodes: int) -> None:
+        """Kill some nodes, or all. It freezes their processes first, so that none sees another one die."""
+        nodes = nodes or NODES
+        for pid in self.send_signal(signal.SIGSTOP, *nodes):
             with suppress(ProcessLookupError), os.fdopen(os.pidfd_open(pid)) as process:
                 os.kill(pid, signal.SIGKILL)
                 select.select([process], [], [], _EXIT_S)
-        for broker in self.running.values():
-            broker.kill()
-        self.running.clear()
+        for node in self.running.keys() & nodes:
+            self.running.pop(node).kill()
         self.exits.clear()
 
     def _metadata(self, node: int) -> MetadataResponse | None:
@@ -118,6 +125,16 @@ class Cluster:
     def is_in_sync(self) -> bool:
         """Whether every node says that all replicas are in sync."""
         return all({len(state.isr_nodes) for state in self.partitions(node).values()} == {len(NODES)} for node in NODES)
+
+    def verify(self) -> tuple[str, str]:
+        """The verdict of `corral cluster verify`, and its output. Corral's nodes have an ensemble, which counts too."""
+        command = [sys.executable, "-m", "corral", "cluster", "verify", "-b", self.servers]
+        if not self._side.is_jvm:
+            command += ["--zookeeper", ",".join(f"127.0.0.1:{ports['CONTROLLER']}" for ports in self._ports.values())]
+        environment = os.environ | {"XDG_STATE_HOME": str(self._directory)}
+        done = subprocess.run(command, capture_output=True, text=True, env=environment, check=False)
+        verdict = re.search(r"^Result: ([a-z ]+) \(", done.stdout, re.MULTILINE)
+        return (verdict[1], done.stdout) if verdict else ("failed", done.stderr)
 
     def elect_unclean(self) -> None:
         request = ElectLeadersRequest(election_type=_UNCLEAN, topic_partitions=None, timeout_ms=10_000)

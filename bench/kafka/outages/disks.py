@@ -74,6 +74,25 @@ class Disk:
             done.append(f"{segment.relative_to(self.root.parent)}: {kind} ({position})")
         return done
 
+    def mistreat_files(self, rng: random.Random) -> list[str]:
+        """Remove, empty or take from the previous outage some segments and indexes, and return what was done."""
+        files = [path for path in sorted(self.data.glob("*-[0-9]/0*.*")) if not path.parent.name.startswith(_METADATA)]
+        files = [path for path in files if path.suffix in (".log", ".index", ".timeindex", ".txnindex")]
+        done = []
+        for chosen in rng.sample(files, min(4, len(files))):
+            kind = rng.choice(("removed", "removed", "emptied", "replaced by an old copy"))
+            pattern = rng.choice((chosen.name, chosen.name, f"{chosen.stem}.*", "*index"))
+            for path in sorted(chosen.parent.glob(pattern)):
+                old = self.root.with_suffix(".previous") / path.relative_to(self.data)
+                if kind == "emptied":
+                    os.truncate(path, 0)
+                elif kind == "removed" or not old.exists():
+                    path.unlink()
+                else:
+                    shutil.copyfile(old, path)
+            done.append(f"{chosen.parent.relative_to(self.root.parent)}/{pattern}: {kind}")
+        return done
+
     def damage_metadata(self, rng: random.Random) -> list[str]:
         """Overwrite some bytes in the newest file of the voter's log, and return what was done."""
         files = [path for name in ("*.log", "log.*") for path in self.data.glob(f"{_METADATA}-[01]/**/{name}")]

@@ -14,12 +14,14 @@ from bench.harness.bench import say
 from bench.harness.broker_cluster import BrokerCluster
 from bench.harness.brokers import BrokerSide
 from bench.harness.errors import BenchError
+from bench.kafka.outages import absence
 from bench.kafka.outages.application import PARTITIONS, TOPICS, Application, Verdict
 from bench.kafka.outages.cluster import Cluster
-from bench.kafka.outages.schedule import NODES, Fate, Outage
+from bench.kafka.outages.schedule import NODES, Fate, Outage, Step
 
 _POLL_S = 0.25
 _STRETCH_MAX = 3.0
+_VERIFY_ATTEMPTS = 3
 _LATE_S = 20.0
 """How long a late node stays away if the others need not serve. It is enough for a wrong election."""
 
@@ -36,12 +38,15 @@ class Outcome:
     resumed_after_s: float | None = None
     """From the start of the last node that was needed to a commit in every partition, without an operator."""
     new_records: int = 0
+    replicas: str | None = None
+    """What `corral cluster verify` has said afterwards."""
     stall: list[str] = field(default_factory=list, repr=False)
     """The state of the application and the nodes when a wait first failed."""
 
     @property
     def is_survived(self) -> bool:
-        return self.verdict is not None and not (self.verdict.lost or self.verdict.repeated or self.interventions)
+        is_whole = self.verdict is not None and not (self.verdict.lost or self.verdict.repeated)
+        return is_whole and not self.interventions and self.replicas == "equal"
 
 
 def _log(message: str) -> None:
@@ -57,12 +62,15 @@ class _Stage:
         self._checked_records = 0
         self._cluster = cluster = Cluster(side, directory, cleanup)
         cluster.flushes = first.is_power_failure
+        cluster.has_small_segments = first.step is not None
         for node in NODES:
             cluster.start(node)
         brokers = BrokerCluster(side, list(cluster.running.values()))
         brokers.wait_until_complete()
         for topic in TOPICS:
             brokers.create_topic(topic, PARTITIONS)
+        if first.step is not None:
+            brokers.controller().create_topic(absence.TOPIC, 1, len(NODES), **absence.CONFIGS)
         self._application = Application(cluster.servers, directory)
         cleanup.callback(self._application.close)
         if not self._serves():
@@ -97,6 +105,12 @@ class _Stage:
         self._cluster.send_signal(signal.SIGCONT, node)
 
     def play(self, outage: Outage, following: Outage) -> Outcome:
+        if outage.step is not None and outage.step[0] is Step.ABSENCE:
+            _, node = outage.step
+            absence.stay_away(self._cluster, node, outage.seed)
+            # The others may list a killed node in their ISRs until it has returned.
+            self._wait(lambda: self._cluster.is_registered(node))
+            self._serves()
         for back in outage.returns:
             if back.fate is Fate.SNAPSHOT:
                 self._snapshot(back.node, "snapshot")
@@ -113,8 +127,20 @@ class _Stage:
         if outcome.verdict is not None:
             outcome.new_records = outcome.verdict.acknowledged - self._checked_records
             self._checked_records = outcome.verdict.acknowledged
+            self._verify(outcome)
         _log(f"  {outcome}")
         return outcome
+
+    def _verify(self, outcome: Outcome) -> None:
+        """On a busy machine a replica can drop out of the ISR for a moment. A difference is final."""
+        for _ in range(_VERIFY_ATTEMPTS):
+            outcome.replicas, output = self._cluster.verify()
+            if outcome.replicas != "not compared":
+                break
+            self._wait(self._cluster.is_in_sync)
+        if outcome.replicas != "equal":
+            outcome.stall += output.splitlines()
+            _log(f"  {output}")
 
     def _strike_disks(self, outage: Outage) -> None:
         for back in outage.returns:
@@ -134,6 +160,8 @@ class _Stage:
                         _log(f"  {disk.damage_partitions(rng)}")
                     case Fate.DAMAGED_METADATA:
                         _log(f"  {disk.damage_metadata(rng)}")
+                if outage.step == (Step.FILES, back.node):
+                    _log(f"  {disk.mistreat_files(rng)}")
                 disk.save("previous")
 
     def _bring_back(self, outage: Outage) -> Outcome:

@@ -1,7 +1,7 @@
 """Draws outages. Each kills all nodes, is decidable, and leaves one in-sync copy of every partition whole."""
 
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 NODES = (1, 2, 3)
@@ -21,6 +21,13 @@ class Fate(StrEnum):
     EMPTY = "empty"
     OLD_COPY = "a copy from the previous outage"
     SNAPSHOT = "a snapshot of the running node"
+
+
+class Step(StrEnum):
+    """What an operator does to one node, besides the outage."""
+
+    FILES = "removes, empties or replaces segments and indexes"
+    ABSENCE = "first leaves it down while tombstones expire"
 
 
 @dataclass(frozen=True)
@@ -53,13 +60,18 @@ class Outage:
     """All disks lose their unsynced tail. Only before such an outage do the nodes flush every record."""
     is_last_late: bool = False
     """The last node stays away until the others have had time to serve without it."""
+    step: tuple[Step, int] | None = None
+    """An operator's step, and its node."""
 
     def two_suffice(self, *, flushes: bool) -> bool:
         """Whether service must resume before the last node returns. ``flushes`` is the setting they return with."""
         if self.is_power_failure and not flushes:
             # A node cannot tell whether flushing was switched off before the power failure or after it.
             return False
-        return self.is_last_late and all(early.fate is Fate.WHOLE for early in self.returns[:-1])
+        early = self.returns[:-1]
+        return self.is_last_late and all(
+            back.fate is Fate.WHOLE and self.step != (Step.FILES, back.node) for back in early
+        )
 
     @property
     def cuts_power(self) -> bool:
@@ -67,10 +79,11 @@ class Outage:
 
     def __str__(self) -> str:
         cause = "power failure" if self.is_power_failure else "kill -9"
-        return f"{cause}; {', '.join(map(str, self.returns))}{', late' * self.is_last_late}"
+        step = "" if self.step is None else f"; at node {self.step[1]} an operator {self.step[0]}"
+        return f"{cause}; {', '.join(map(str, self.returns))}{', late' * self.is_last_late}{step}"
 
 
-def draw(seed: int, number: int) -> Outage:
+def draw(seed: int, number: int, *, with_steps: bool = False) -> Outage:
     """One outage of a schedule. It does not depend on the others, so it can be played alone."""
     name = f"{seed}/{number}"
     rng = random.Random(name)
@@ -86,4 +99,7 @@ def draw(seed: int, number: int) -> Outage:
     # No protocol can decide a majority that includes an old voter, so the intact voters meet first.
     returns.sort(key=lambda back: back.rolls_voter_back)
     is_last_late = rng.random() < 0.3 or returns[-1].rolls_voter_back
-    return Outage(name, rng.uniform(1, 4), tuple(returns), rng.random() < 0.3, is_last_late)
+    outage = Outage(name, rng.uniform(1, 4), tuple(returns), rng.random() < 0.3, is_last_late)
+    # The step is drawn last, so the rest of the schedule is the same without it. The last node stays whole.
+    step = rng.choice((Step.FILES, Step.FILES, Step.ABSENCE)), rng.choice(nodes[:2])
+    return replace(outage, step=step) if with_steps else outage

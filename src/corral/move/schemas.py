@@ -46,6 +46,8 @@ class SchemaGuard:
         )
         self._collision: tuple[tuple[int, int], str | None] | None = None
         """What the last comparison of the two topics has found, with their revisions."""
+        self._covered: dict[TopicPartition, int] = {}
+        """The records below these offsets are older than the last look at the source's registry."""
         self._lock = asyncio.Lock()
         """A comparison runs in a thread, so the schemas must not change meanwhile."""
 
@@ -98,8 +100,10 @@ class SchemaGuard:
         check = self._check
         async with self._lock:
             # The records may use a schema that is newer than the last look.
-            if self._ours.exists and not (check.is_coming and check.source.is_known):
+            is_newer = any(chunk.position > self._covered.get(chunk.partition, 0) for chunk in chunks)
+            if is_newer and self._ours.exists and not (check.is_coming and check.source.is_known):
                 await self._refresh_source()
+                self._covered |= {chunk.partition: chunk.end for chunk in chunks}
             sightings = self._sight(chunks)
             if sightings.samples and not self._ours.exists and await self._refresh_source():
                 sightings = self._sight(chunks)

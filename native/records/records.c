@@ -114,6 +114,72 @@ static PyObject *find_since(PyObject *module, PyObject *args) {
     return count ? Py_NewRef(Py_None) : Py_NewRef(Py_False);
 }
 
+enum { ID_FRAME_BYTES = 5, GUID_FRAME_BYTES = 17 };
+
+/* A key or a value, or the header that replaces its prefix; see `corral/registry/copying/frames.py`. */
+typedef struct {
+    const uint8_t *start;
+    int64_t size;
+    uint8_t letter;
+} Frame;
+
+/* `last` is the previous mention, because neighbours nearly always have the same. False after an exception. */
+static inline bool add_mention(PyObject *found, uint8_t *last, Frame frame) {
+    const uint8_t *p = frame.start;
+    if (frame.size < ID_FRAME_BYTES || p[0] > 1 || (p[0] && frame.size < GUID_FRAME_BYTES)) return true;
+    if (last[0] == frame.letter && !memcmp(last + 1, p, ID_FRAME_BYTES) &&
+        (!p[0] || !memcmp(last + 1, p, GUID_FRAME_BYTES)))
+        return true;
+    size_t size = p[0] ? GUID_FRAME_BYTES : ID_FRAME_BYTES;
+    last[0] = frame.letter;
+    memcpy(last + 1, p, size);
+    PyObject *mention = PyBytes_FromStringAndSize((const char *)last, (Py_ssize_t)size + 1);
+    bool is_added = mention && !PySet_Add(found, mention);
+    Py_XDECREF(mention);
+    return is_added;
+}
+
+static inline bool is_named(const uint8_t *name_end, int64_t size, const char *name) {
+    return (size_t)size == strlen(name) && !memcmp(name_end - size, name, (size_t)size);
+}
+
+/* Reads the frames of one record. Returns its end, or NULL if it is not well-formed. */
+static inline const uint8_t *read_frames(const uint8_t *p, const uint8_t *end, Frame *key, Frame *value) {
+    int64_t number, size;
+    p = read_int(p, end, &number);
+    if (!p || number < 1 || number > end - p) return NULL;
+    end = p + number;
+    if (!(p = read_varint(p + 1, end, &number)) || !(p = read_int(p, end, &number))) return NULL;
+    if (!(p = skip_bytes(p, end, &size))) return NULL;
+    const Frame of_key = *key = (Frame){p - Py_MAX(size, 0), size, 'k'};
+    if (!(p = skip_bytes(p, end, &size))) return NULL;
+    const Frame of_value = *value = (Frame){p - Py_MAX(size, 0), size, 'v'};
+    if (!(p = read_int(p, end, &number)) || number < 0) return NULL;
+    for (int64_t name_size; number > 0; number--) {
+        const uint8_t *name_end = skip_bytes(p, end, &name_size);
+        if (!name_end || name_size < 0 || !(p = skip_bytes(name_end, end, &size))) return NULL;
+        if (is_named(name_end, name_size, "__key_schema_id")) *key = size < 0 ? of_key : (Frame){p - size, size, 'K'};
+        if (is_named(name_end, name_size, "__value_schema_id"))
+            *value = size < 0 ? of_value : (Frame){p - size, size, 'V'};
+    }
+    return p == end ? end : NULL;
+}
+
+static PyObject *schema_mentions(PyObject *module, PyObject *args) {
+    (void)module;
+    Py_buffer data;
+    long long count;
+    if (!PyArg_ParseTuple(args, "y*L", &data, &count)) return NULL;
+    const uint8_t *p = data.buf, *end = p + data.len;
+    uint8_t last_key[1 + GUID_FRAME_BYTES] = {0}, last_value[1 + GUID_FRAME_BYTES] = {0};
+    PyObject *found = PySet_New(NULL);
+    for (Frame key, value; found && count > 0 && (p = read_frames(p, end, &key, &value)); count--)
+        if (!add_mention(found, last_key, key) || !add_mention(found, last_value, value)) Py_CLEAR(found);
+    if (found && (count || p != end)) Py_SETREF(found, Py_NewRef(Py_None));
+    PyBuffer_Release(&data);
+    return found;
+}
+
 static PyObject *uninitialized(PyObject *module, PyObject *size) {
     (void)module;
     Py_ssize_t bytes = PyLong_AsSsize_t(size);
@@ -127,6 +193,8 @@ static PyMethodDef methods[] = {
     {"find_since", find_since, METH_VARARGS,
      "Timestamp and offset, relative to the batch, of the first record that has at least those. False if there is "
      "none."},
+    {"schema_mentions", schema_mentions, METH_VARARGS,
+     "What may name a schema in uncompressed records, given their number. None if they are not well-formed."},
     {NULL},
 };
 

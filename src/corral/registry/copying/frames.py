@@ -8,8 +8,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.records.batch import read_records
+from corral.kafka.records.batch import HEADER_BYTES, BatchHeader, read_records
+from corral.kafka.records.budget import Budget
+from corral.kafka.records.compression import decompress_view
 from corral.schemas.framing import frame_in_headers, read_id
+from corral.system.native import NATIVE
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -34,6 +37,7 @@ def is_in_header(mention: bytes) -> bool:
     return mention[0] in b"KV"
 
 
+# Twin in C: read_frames in native/records/records.c
 def mentions_in_record(key: bytes | None, value: bytes | None, headers: Headers) -> Iterator[tuple[bytes, bytes]]:
     """Each mention with its key or value. A header replaces the prefix."""
     for part, letter, data in (("key", b"k", key), ("value", b"v", value)):
@@ -51,4 +55,9 @@ def read_mentions(batch: bytes | bytearray) -> Iterator[tuple[bytes, bytes]]:
 
 def mentions_in_batch(batch: bytes | bytearray) -> set[bytes]:
     """The different mentions in a batch. Raises ProtocolError."""
+    if NATIVE is not None:
+        header = BatchHeader.at(batch)
+        plain = decompress_view(header.codec, memoryview(batch)[HEADER_BYTES:], Budget())
+        if (found := NATIVE.schema_mentions(plain, header.record_count)) is not None:
+            return found
     return {mention for mention, _ in read_mentions(batch)}

@@ -116,7 +116,7 @@ class Cutover:
         """The first harmful record of each partition."""
         found: dict[Harm, dict[TopicPartition, int]] = {}
         for harm, partition, offsets, is_harmless in risks:
-            if harm not in found or (harm.needs_each_partition and partition not in found[harm]):
+            if not harm.is_shown(partition, found.get(harm, ())):
                 cluster = self.leaving if harm.is_at_left_cluster else self.entering
                 if (
                     offset := await find_other(cluster, partition, offsets.start, offsets.stop, is_harmless)

@@ -16,7 +16,7 @@ from corral.move.cutover_decisions import between_copies, created_partitions, li
 from corral.move.state import kept_topics, losses_in, moves_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.move.cutover_decisions import Evidence, Observed, Step
@@ -42,10 +42,11 @@ class Harm(Enum):
     def is_at_left_cluster(self) -> bool:
         return self in (Harm.DELETED, Harm.UNCOPIED, Harm.UNCOMMITTED)
 
-    @property
-    def needs_each_partition(self) -> bool:
-        """Otherwise one example is enough for the warning, and the consumers need not wait for further searches."""
-        return self is not Harm.UNCOPIED
+    def is_shown(self, partition: TopicPartition, found: Collection[TopicPartition]) -> bool:
+        """Whether the partitions that were found say enough. The consumers stand still during further searches."""
+        if self is Harm.UNCOMMITTED:
+            return any(topic == partition.topic for topic, _ in found)
+        return bool(found) if self is Harm.UNCOPIED else partition in found
 
 
 class Risk(NamedTuple):
@@ -115,10 +116,11 @@ def _uncopied(
         if partition.topic in side.writable and partition in ends:
             first, end = ends[partition]
             start = max(first, offset, observed.entering.copies.get(partition, OffsetMap()).copied_until)
-            is_copy = side.copies.get(partition, OffsetMap()).has_target
-            yield from (
-                Risk(harm, partition, gap, is_copy) for gap in between_copies(side, partition, range(start, end))
-            )
+            copies = side.copies.get(partition, OffsetMap())
+            # Unless copies keep their offsets, the marker of their last transaction follows them.
+            marker = range(copies.target_end, copies.target_end + (copies.target_end != copies.source_end))
+            gaps = between_copies(side, partition, range(start, end))
+            yield from (Risk(harm, partition, gap, copies.has_target) for gap in gaps if gap != marker)
 
 
 def check_risks(

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
 from corral.kafka.admin.group_offsets import fetch_group_offsets
-from corral.kafka.admin.groups import Group, GroupType
+from corral.kafka.admin.groups import Group, GroupDescription, GroupType, Member
+from corral.move import cutover
 from corral.move.copy import other_writers
 from corral.move.copy.time_rules import TimeRules
 from corral.move.copy.writing import Writer
@@ -254,6 +256,36 @@ def test_a_returning_group_is_told_what_the_old_cluster_lacks(brokers, move):
     assert "lacks" not in move("cutover", "g", "--back", "--dry-run")
     write(target, "a3")
     assert "lacks records that g has not read, such as in t-0" in move("cutover", "g", "--back")
+
+
+def test_a_group_gets_offsets_in_the_topics_that_its_members_were_seen_to_read(brokers, move, monkeypatch):
+    source, target = brokers
+    for topic in "tu":
+        source.create_topic(topic)
+    move("run", "--once")
+    create_group(source, "classic", "g", ("t", 0), 0)
+    read_groups = cutover.read_groups
+
+    async def read_with_a_member(*arguments):
+        monkeypatch.setattr(cutover, "read_groups", read_groups)
+        return {name: replace(group, has_members=True) for name, group in (await read_groups(*arguments)).items()}
+
+    described = GroupDescription(Group("g", GroupType.CLASSIC), None, [Member("m", None, "", "", {"u": [0]})])
+    monkeypatch.setattr(cutover, "read_groups", read_with_a_member)
+    monkeypatch.setattr(cutover, "describe_group", lambda *_: asyncio.sleep(0, described))
+    move("cutover", "g", "--wait", "60")
+    assert offsets(target, "g") == {("t", 0): 0, ("u", 0): 0}
+
+
+def test_a_repeated_restore_names_the_groups_that_it_sets_back(brokers, tmp_path):
+    source, target = brokers
+    source.create_topic("t")
+    write(source, "a1 a2")
+    create_group(source, "classic", "g", ("t", 0), 1)
+    command("backup", tmp_path, "-b", source.address)
+    restore = "restore", tmp_path, "-b", target.address, "--yes", "--resume"
+    assert "again" not in command(*restore)
+    assert "it is set to those of the backup, and may read records again" in command(*restore)
 
 
 @pytest.mark.parametrize("has_workers", [False, True])

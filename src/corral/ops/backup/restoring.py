@@ -188,8 +188,13 @@ class TopicRestore:
             if registries.registers or registries.target_url:
                 self._saved, is_restored = [topic for topic in self._saved if topic.name != name], False
                 self.warnings.append(f"{name} is not restored, because {self._target.address} has its own")
-            elif not resume or theirs.by_name.keys() - ours.by_name.keys():
-                raise BackupError(f"{theirs.place} is in use: leave it out with --topic, or {_KEEP_REGISTRY}")
+            elif not resume or not (
+                theirs.by_name.keys() <= ours.by_name.keys() or ours.by_name.keys() <= theirs.by_name.keys()
+            ):
+                raise BackupError(
+                    f"these topics exist at {self._target.address}: {name}, which a registry uses; leave it out with"
+                    f" --topic, or {_KEEP_REGISTRY}"
+                )
             elif collision := await read_collision(self._target, ours, theirs):
                 raise BackupError(f"{collision}: leave {name} out with --topic, or {_KEEP_REGISTRY}")
         self._schemas.is_coming = is_restored and not registries.target_url

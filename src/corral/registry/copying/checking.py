@@ -176,7 +176,7 @@ class SchemaCheck:
         registration = Registration(self.source, self.target)
         for use, ours in sorted(missing, key=lambda pair: pair[1].id or 0):
             try:
-                registration.add(ours, use.subject)
+                registration.add(ours, id_of(use.mention), use.subject)
             except TakenError as error:
                 findings.errors.setdefault(use.topic, f"{use}, which cannot be added to {self.target.place}: {error}")
             else:

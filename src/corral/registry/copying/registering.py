@@ -12,6 +12,7 @@ from corral.registry.records import schema_record
 if TYPE_CHECKING:
     from corral.registry.copying.known import Known
     from corral.registry.records import Change
+    from corral.schemas.framing import SchemaId
 
 _ID_MAX: Final = 2**31 - 1
 
@@ -33,18 +34,18 @@ class Registration:
                 self._target.add(record)
         self._target.max_id = max(target.max_id, source.max_id)
 
-    def add(self, schema: Known, subject: str) -> None:
-        """Add a schema that records of a subject use. Raises TakenError, SchemaError.
+    def add(self, schema: Known, name: SchemaId, subject: str) -> None:
+        """Add a schema that records of a subject use under a name. Raises TakenError, SchemaError.
 
         It gets another id if its own is taken, which is only of use for records that name it by GUID.
         """
-        if schema.id in self._target.by_name and self._has_id(schema) and schema.guid in self._target.by_name:
+        if name in self._target.by_name:
             return
         versions = sorted(schema.versions, key=lambda version: (version[0] != subject, schema.versions[version]))
         subject, number = versions[0] if versions else (subject, 1)
         self._add_references(schema, 0)
         if (subject, number) in self._target.versions:
-            number = max(taken for name, taken in self._target.versions if name == subject) + 1
+            number = max(taken for other, taken in self._target.versions if other == subject) + 1
         self._write(schema, subject, number, may_share=False)
 
     def _add_references(self, schema: Known, depth: int) -> None:

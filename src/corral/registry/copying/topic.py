@@ -53,8 +53,10 @@ class SchemasTopic:
             ends, _ = (await list_offsets(client, [partition], LATEST, read_committed=True, retry_s=0)).split()
             if ends.get(partition) == self._position:
                 return
-            if ends.get(partition, -1) < self._position:
-                self._restart()
+            # A topic may only seem deleted, as while a broker starts. So only a shorter one replaces what is known.
+            if ends.get(partition, self._position) < self._position:
+                self._position = 0
+                self.schemas.clear()
         (topic,) = (await client.metadata([partition.topic])).topics
         self.exists = topic.error_code not in (
             ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
@@ -76,10 +78,6 @@ class SchemasTopic:
             if not self._is_refused:
                 log.warning("the schemas in %s are not known: this user lacks the ACL Read", self.schemas.place)
             self.exists, self._is_refused = False, True
-
-    def _restart(self) -> None:
-        self._position = 0
-        self.schemas.clear()
 
     async def register(self, findings: Findings) -> None:
         """Append the records of these findings, and read them back.

@@ -81,11 +81,14 @@ class Manifest(NamedTuple):
     """The ``removal_id`` of the leader whose log is being copied; 0 if this log has reached its ``removed_end``."""
     needs_recopy: bool = False
     """Whether the log has to be set aside as soon as it follows a leader."""
+    accepted_gap: tuple[int, int] | None = None
+    """This log, or the one that it has copied, has led without records from the first offset on, below the second."""
 
     def without_segments(self) -> Manifest:
         """What still holds after unknown changes of the files."""
         start = self.start_offset if self.has_lost_head else UNKNOWN_START
-        return Manifest(start, self.has_lost_head, removed_end=self.removed_end, needs_recopy=self.needs_recopy)
+        kept = Manifest(start, self.has_lost_head, removed_end=self.removed_end, needs_recopy=self.needs_recopy)
+        return kept._replace(accepted_gap=self.accepted_gap)
 
     def with_closed(self, segments: Iterable[Segment], end: int) -> Manifest:
         """Add the segments before the one that begins at ``end``."""
@@ -135,6 +138,7 @@ class Manifest(NamedTuple):
         fields["segments"] = tuple(_entry(*each) for each in fields["segments"])
         fields["active"] = active and _entry(*active)
         fields["rewritten"] = rewritten and (_entry(*rewritten[0]), rewritten[1])
+        fields["accepted_gap"] = tuple(gap) if (gap := fields.get("accepted_gap")) else None
         return cls(**fields)
 
 

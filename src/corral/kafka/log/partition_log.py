@@ -308,6 +308,8 @@ class PartitionLog:
             if self.gap_offset is not None:
                 log.error("%s leads without some records from offset %d on", self.directory, self.gap_offset)
                 segments = self._segments.from_offset(self.gap_offset)
+                first = min(self.gap_offset, (self.accepted_gap or (LONG_MAX,))[0])
+                self.manifest.allow(self.manifest.content._replace(accepted_gap=(first, self.end_offset)))
                 self.allow_cut(self.gap_offset)
                 self.manifest.commit()
                 kept = set_damage_aside(segments, self._config.index_interval_bytes, self.filesystem)
@@ -317,6 +319,14 @@ class PartitionLog:
                 self._forget_gap(self.end_offset)
         except (StorageError, OSError) as error:
             raise self.disk_failed(error) from error
+
+    @property
+    def accepted_gap(self) -> tuple[int, int] | None:
+        """The first offset that a leader has gone on without, and a bound on the others. A replica may have them."""
+        gap = self.manifest.content.accepted_gap
+        if gap is None or gap[1] <= self.start_offset or gap[0] > self.end_offset:
+            return None
+        return max(gap[0], self.start_offset), gap[1]
 
     def _forget_gap(self, accepted_end: int) -> None:
         KnownDamage(accepted_end=accepted_end).save(self.directory, self.filesystem)
@@ -679,6 +689,9 @@ class PartitionLog:
         self.synced.truncate(offset, self._segments.active.base_offset)
         self.high_watermark = min(self.high_watermark, offset)
         self.leader_epochs.truncate_to(offset)
+        content = self.manifest.content
+        if content.accepted_gap is not None and offset <= content.accepted_gap[0]:
+            self.manifest.update(content._replace(accepted_gap=None))
         self._save_checked_times()
 
     def delete_segments(self, segments: list[Segment]) -> None:

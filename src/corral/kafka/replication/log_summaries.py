@@ -46,15 +46,25 @@ def summarize(partition: Partition, query: LogSummaryQuery) -> LogSummary:
     if partition.followers is not None and query.broker_id in partition.followers:
         partition.followers[query.broker_id].removal_id = content.removal_id
     entries = log.leader_epochs.entries if log.config.is_compacted else []
+    gap = log.accepted_gap or (-1, -1)
+    if log.gap_offset is not None and not 0 <= gap[0] < log.gap_offset:
+        gap = log.gap_offset, log.end_offset
     return LogSummary(
         first_offset=max(log.start_offset, _first_batch(log) if query.wants_first_batch else log.first_stored_offset),
         lost_head_end=log.lost_head_end,
         size=log.size,
         removed_end=content.removed_end,
         removal_id=content.removal_id,
+        gap_offset=gap[0],
+        gap_end=gap[1],
         epochs=[epoch for epoch, _ in entries],
         epoch_start_offsets=[offset for _, offset in entries],
     )
+
+
+def has_offset(summary: LogSummary, offset: int) -> bool:
+    """Whether a log is known to be intact from its start to beyond an offset, once it is in sync."""
+    return summary.size >= 0 and summary.first_offset <= offset and not 0 <= summary.gap_offset <= offset
 
 
 def _first_batch(log: PartitionLog) -> int:

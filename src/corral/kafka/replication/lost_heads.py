@@ -1,7 +1,8 @@
-"""What a leader does whose oldest segments are lost.
+"""What a leader does whose oldest segments are lost, or whose log has a gap.
 
 It keeps its start offset, so no follower deletes anything. It hands the partition to a replica that has those records,
-as soon as one is in sync. Only if no replica has them, the partition begins after them.
+as soon as one is in sync. Only if no replica has them, the partition begins after them. A leader with a gap
+hands over in the same way, and then fetches its log again from the gap on.
 """
 
 from __future__ import annotations
@@ -10,12 +11,14 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.replication.log_summaries import has_offset
 from corral.system.backoff import Backoff
 from corral.system.errors import StorageError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from corral.kafka.protocol.messages.data import LogSummary
     from corral.kafka.replication.cluster_view import ClusterView
     from corral.kafka.replication.log_summaries import LogSummaries
     from corral.kafka.replication.partition import Partition
@@ -41,12 +44,12 @@ class LostHeads:
         """A partition has another leader or epoch, or is gone from this broker."""
         if (task := self._tasks.pop(partition, None)) is not None:
             task.cancel()
-        if not partition.log.lost_head_end:
+        if not (partition.log.lost_head_end or partition.log.accepted_gap):
             return
         partition.gives_up_head = False
         if partition.is_leader and len(partition.replicas) == 1:
             _accept(partition)
-        if partition.is_leader and partition.log.lost_head_end:
+        if partition.is_leader and (partition.log.lost_head_end or len(partition.replicas) > 1):
             self._tasks[partition] = asyncio.create_task(self._resolve(partition), name="lost head")
 
     def close(self) -> None:
@@ -55,12 +58,32 @@ class LostHeads:
             task.cancel()
 
     async def _resolve(self, partition: Partition) -> None:
-        backoff, partition_log = Backoff(_RETRY_FIRST_S, _RETRY_MAX_S), partition.log
         others = [broker for broker in partition.replicas if broker != partition.leader]
+        await self._find_head(partition, others)
+        await self._find_gap(partition, others)
+
+    async def _ask(self, partition: Partition, brokers: list[int]) -> dict[int, LogSummary]:
+        found = await asyncio.gather(*(self._summaries.ask(broker, partition) for broker in brokers))
+        return {broker: each for broker, each in zip(brokers, found, strict=True) if each is not None}
+
+    async def _find_gap(self, partition: Partition, others: list[int]) -> None:
+        backoff = Backoff(_RETRY_FIRST_S, _RETRY_MAX_S)
+        while (gap := partition.log.accepted_gap) is not None:
+            # A replica outside the ISR may have yet to learn that it skips the same records.
+            in_sync = [broker for broker in others if broker in partition.isr and self._metadata.is_alive(broker)]
+            found = await self._ask(partition, in_sync)
+            better = next((broker for broker, each in found.items() if has_offset(each, gap[0])), None)
+            if better is not None:
+                await self._withdraw(partition, better)
+            elif len(found) == len(others):
+                return
+            await asyncio.sleep(backoff.next())
+
+    async def _find_head(self, partition: Partition, others: list[int]) -> None:
+        backoff, partition_log = Backoff(_RETRY_FIRST_S, _RETRY_MAX_S), partition.log
         while partition_log.lost_head_end:
             running = [broker for broker in others if self._metadata.is_alive(broker)]
-            found = await asyncio.gather(*(self._summaries.ask(broker, partition) for broker in running))
-            firsts = {broker: each.first_offset for broker, each in zip(running, found, strict=True) if each}
+            firsts = {broker: each.first_offset for broker, each in (await self._ask(partition, running)).items()}
             end = partition_log.lost_head_end
             better = sorted((first, broker) for broker, first in firsts.items() if first < end)
             if end <= partition_log.copied_end or (len(firsts) == len(others) and not better):

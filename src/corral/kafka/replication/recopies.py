@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.replication.log_summaries import has_offset
 from corral.system import timeouts
 from corral.system.backoff import Backoff
 from corral.system.errors import StorageError
@@ -86,7 +87,7 @@ class Recopies:
             return False
         if self._passed.get(partition) == now:
             return True
-        is_doubtful = partition_log.lost_head_end or partition_log.gap_offset is not None
+        is_doubtful = partition_log.lost_head_end or partition_log.accepted_gap or partition_log.gap_offset is not None
         if is_doubtful or partition_log.config.is_compacted or self._broker_id not in partition.isr:
             return False
         self._passed[partition] = now
@@ -102,7 +103,19 @@ class Recopies:
         partition_log, backoff = partition.log, Backoff(_RETRY_FIRST_S, _RETRY_MAX_S)
         while True:
             leader = await self._summaries.ask(partition.leader, partition)
-            if leader is not None:
+            gap = partition_log.accepted_gap if partition_log.gap_offset is None else None
+            if (
+                leader is not None
+                and gap is not None
+                and gap[0] < partition_log.end_offset
+                and has_offset(leader, gap[0])
+            ):
+                if await self._has_withdrawn(partition):
+                    # The fetcher sets the log aside from there.
+                    partition_log.gap_offset = gap[0]
+                    partition.recopies += 1
+                    continue
+            elif leader is not None:
                 reason = _why_recopy(partition_log, leader)
                 cut = partition_log.size if reason else _bytes_after_gap(partition_log)
                 is_repair = reason is not None or partition_log.gap_offset is not None
@@ -178,7 +191,7 @@ class Recopies:
             content = content._replace(source_id=leader.removal_id)
             if content.removed_end < leader.removed_end or content.source_id != manifest.content.source_id:
                 content = partition_log.with_removal(content, leader.removed_end)
-        manifest.allow(content)
+        manifest.allow(content._replace(accepted_gap=_inherited_gap(partition_log, leader)))
         partition.source_epochs = list(zip(leader.epochs, leader.epoch_start_offsets, strict=True))
         with suppress(StorageError):
             partition.adopt_epochs()
@@ -242,6 +255,16 @@ def _why_recopy(partition_log: PartitionLog, leader: LogSummary) -> str | None:
             "has missed. It is copied again"
         )
     return None
+
+
+def _inherited_gap(partition_log: PartitionLog, leader: LogSummary) -> tuple[int, int] | None:
+    """The accepted gap of a follower's log once it has fetched the rest: it skips what the leader lacks."""
+    end, own = partition_log.end_offset, partition_log.accepted_gap
+    gaps = [own] if own is not None and own[0] < end else []
+    for first, after in ((0, leader.lost_head_end), (leader.gap_offset, leader.gap_end)):
+        if end < after:
+            gaps.append((max(first, end), after))
+    return (min(first for first, _ in gaps), max(after for _, after in gaps)) if gaps else None
 
 
 def _bytes_after_gap(partition_log: PartitionLog) -> int:

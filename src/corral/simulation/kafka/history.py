@@ -47,6 +47,8 @@ class History:
     """By host: from where a broker may distrust its log, because old files have come back."""
     has_lost_epochs: bool = False
     """Whether a replica's list of leader epochs was damaged. The batches of a compacted log do not show them all."""
+    given_up: dict[int, Batch] = field(default_factory=dict)
+    """The batches of excused losses. Those in a gap of the leader's log return with a replica that has them."""
 
     def __str__(self) -> str:
         return f"{self.topic}-{self.index}"
@@ -54,6 +56,8 @@ class History:
     def has(self, batch: Batch) -> bool:
         """Whether a stored batch is the replicated one, or what compaction has left of it."""
         known = self.batches.get(batch.offset)
+        if known is None and batch.offset < self.end_offset and self.is_compacted:
+            known = self.given_up.get(batch.offset)
         if known is None and batch.offset < self.start_offset:
             return batch.is_intact
         if known == batch or not self.is_compacted:
@@ -81,4 +85,6 @@ class History:
         """Forget the batches from an offset on, and return them."""
         self.losses.append((epoch, offset))
         self.start_offset, self.end_offset = min(self.start_offset, offset), offset
-        return [self.batches.pop(each) for each in list(self.batches) if each >= offset]
+        lost = [self.batches.pop(each) for each in list(self.batches) if each >= offset]
+        self.given_up |= {each.offset: each for each in lost}
+        return lost

@@ -187,6 +187,8 @@ class ReplicaLedger:
             replicated.lose(epoch, end)
         elif end < replicated.end_offset and (partition.topic, partition.index) in self.accepted:
             replicated.lose(epoch, end)
+            # The leader may have a gap, and keep the records after it.
+            replicated.is_compacted |= partition.log.end_offset > end
             self.on_accepted()
         elif end < replicated.end_offset and len(replicated.shortened) >= 2:
             # Two such replicas look like two that were only killed, and those must serve without the third.

@@ -48,11 +48,13 @@ def in_sync_replicas(brokers: Sequence[BrokerComputer]) -> Iterator[tuple[Partit
 
 
 def what_lacks(brokers: Sequence[BrokerComputer]) -> str:
-    """A follower that has yet to hear its leader's high watermark; empty if there is none."""
+    """A follower that has yet to hear its leader's high watermark, or to take over; empty if there is none."""
     for leader, followers in in_sync_replicas(brokers):
         for name, follower in followers.items():
             if follower.high_watermark != leader.high_watermark:
                 return f"the high watermark of {follower!r} on {name}"
+            if _is_handing_over(leader, follower):
+                return f"the incomplete leader of {leader!r}"
     return ""
 
 
@@ -67,8 +69,7 @@ def check_same_content(brokers: Sequence[BrokerComputer], broke: Broke) -> None:
 
 
 def _difference(leader: Partition, follower: Partition) -> str:
-    if leader.log.lost_head_end:
-        # It leads only until another replica has its newest records; see the manual's page on outages.
+    if _is_handing_over(leader, follower):
         return ""
     config = leader.log.config
     # Each replica runs retention by itself.
@@ -86,6 +87,12 @@ def _difference(leader: Partition, follower: Partition) -> str:
         return ""
     first = min(ours ^ theirs, key=lambda record: record.offset)
     return f"only the {'follower' if first in ours else 'leader'} gives a consumer {first}"
+
+
+def _is_handing_over(leader: Partition, follower: Partition) -> bool:
+    """Whether an incomplete log leads, which it does only until a better replica has its newest records."""
+    ours, theirs = leader.log.accepted_gap, follower.log.accepted_gap
+    return bool(leader.log.lost_head_end) or (ours is not None and (theirs is None or theirs[0] > ours[0]))
 
 
 def _last_values(records: Iterable[_Record]) -> set[_Record]:

@@ -156,6 +156,38 @@ async def test_a_leader_without_its_head_hands_over_once_another_has_its_end(tmp
         assert [topic.records(each) for each in (1, 2, 3)] == [whole] * 3
 
 
+@pytest.mark.parametrize("offset", [0, 4])
+async def test_an_accepted_loss_ends_when_the_whole_replica_returns(tmp_path, offset):
+    async with topic_of(tmp_path, {"min.insync.replicas": "1", "unclean.leader.election.enable": "true"}) as topic:
+        whole = topic.records(1)
+        for broker_id in (1, 2, 3):
+            await topic.cluster.stop(broker_id)
+        topic.remove(3, offset)
+        shutil.rmtree(topic.directory(2))
+        for broker_id in (3, 2):
+            await topic.cluster.start(broker_id)
+        await topic.write((b"later", b"v"))
+        await until(lambda: 2 in topic.leader.isr)
+        assert len(topic.records(2)) == 9
+        await topic.cluster.start(1)
+        await until(lambda: all(topic.records(each) == [*whole, (b"later", b"v")] for each in (1, 2, 3)))
+        await topic.is_whole()
+
+
+async def test_a_gap_that_all_replicas_have_starts_no_loop(tmp_path):
+    async with topic_of(tmp_path) as topic:
+        for broker_id in (1, 2, 3):
+            await topic.cluster.stop(broker_id)
+            topic.remove(broker_id, 4)
+        for broker_id in (1, 2, 3):
+            await topic.cluster.start(broker_id)
+        await topic.is_whole()
+        await asyncio.sleep(2)
+        epoch = topic.leader.leader_epoch
+        await asyncio.sleep(10)
+        assert (topic.leader.leader_epoch, [len(topic.records(each)) for each in (1, 2, 3)]) == (epoch, [8, 8, 8])
+
+
 @pytest.mark.parametrize("replicas", [(3, 1, 2), (3,)], ids=str)
 async def test_a_head_that_all_replicas_lack_is_reported_and_given_up(tmp_path, replicas, caplog):
     async with topic_of(tmp_path, replicas=replicas) as topic:

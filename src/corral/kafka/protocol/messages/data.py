@@ -200,6 +200,8 @@ class LogSummary(Struct):
     size: int = int64()
     removed_end: int = int64()
     removal_id: int = int64()
+    gap_offset: int = int64(default=-1)
+    gap_end: int = int64(default=-1)
     epochs: list[int] = array(int32)
     epoch_start_offsets: list[int] = array(int64)
 

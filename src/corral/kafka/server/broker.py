@@ -85,12 +85,12 @@ class Broker:
             storage = await open_storage(context, identity)
             self._phases = _Phases(identity, storage, build_serving(context, identity, storage))
             await self._join(*self._phases)
-        except GeneratorExit:
-            # The event loop has ended, so nothing can be awaited.
-            self._files.close()
+        except (Exception, asyncio.CancelledError):
+            await self.crash()
             raise
         except BaseException:
-            await self.crash()
+            # The event loop has ended or is about to, so nothing can be awaited.
+            self._files.close()
             raise
         self.is_started = True
 

@@ -92,7 +92,7 @@ async def start_is_refused(directory: Path, reason: str) -> None:
     services = make_services(request.read().config, request)
     with pytest.raises(IdentityError, match=reason):
         await services.start()
-    await services.broker.member.zookeeper.close()
+    await services.broker.zookeeper.close()
     await services.coordination.stop()
 
 

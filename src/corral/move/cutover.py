@@ -46,7 +46,7 @@ from corral.move.cutover_risks import check_risks, risks_of
 from corral.move.losses import find_deleted, positions_of
 from corral.move.opposite import READERS, find_covered, read_opposite
 from corral.move.own_losses import find_unbegun_losses
-from corral.move.state import begun_topics, is_copying, kept_topics, topics_given_at
+from corral.move.state import begun_topics, is_copying, kept_topics, reports_in, topics_given_at
 from corral.move.streams import read_internal_topics
 
 if TYPE_CHECKING:
@@ -181,11 +181,11 @@ class Cutover:
         unread = among_writable(observed.leaving, unread_offsets(observed))
         read_uncopied = await self._find_uncopied(observed, consumed_offsets(observed))
         given = topics_given_at(entries, {topic for topic, _ in read_uncopied}, leaving_id)
+        topics, now_ms = {topic for topic, _ in observed.leaving.ends}, entering.wall_ms()
+        is_held_up = any(report.problems for report in reports_in(entries, self._name, now_ms))
         return Evidence(
             entries,
-            is_copying=is_copying(
-                entries, self._name, {topic for topic, _ in observed.leaving.ends}, entering.wall_ms()
-            ),
+            is_copying=is_copying(entries, self._name, topics, now_ms) and not is_held_up,
             deleted={move: await find_deleted(leaving, positions[move], observed.leaving.ends) for move in positions},
             own_losses=await find_unbegun_losses(leaving, entering, entries, behind, READERS) if behind else (),
             left_behind=min(await self._find_uncopied(observed, unread), default=None),

@@ -99,9 +99,16 @@ class Observed:
         return self.moving | dict.fromkeys(self.without_offset, 0)
 
     @property
+    def is_return(self) -> bool:
+        """Whether the group goes against the direction of a move. Users also swap the clusters to say ``--back``."""
+        return self.is_back or any(
+            each in self.leaving.copies and each not in self.entering.copies for each in self.group.offsets
+        )
+
+    @property
     def abandons_records(self) -> bool:
         """Whether the user gives up what only the left cluster has."""
-        return self.is_back and self.is_forced
+        return self.is_return and self.is_forced
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +118,7 @@ class Evidence:
     entries: Entries = field(default_factory=dict)
     """The state records of the entered cluster."""
     is_copying: bool = False
-    """Whether a worker of a move to the entered cluster runs."""
+    """Whether a worker of a move to the entered cluster runs, and none has a problem."""
     deleted: Mapping[str, Sequence[Loss]] = field(default_factory=dict)
     """For each move to the entered cluster, the losses that no run has stored yet."""
     own_losses: Sequence[Loss] = ()
@@ -243,7 +250,7 @@ def check_doubts(observed: Observed, doubts: Sequence[Loss]) -> list[str]:
 
 def unread_offsets(observed: Observed) -> dict[TopicPartition, range]:
     """What a returning group has not read of the partitions that no move copies back: all, if it has no offset."""
-    if not observed.is_back:
+    if not observed.is_return:
         return {}
     ends = observed.leaving.ends
     offsets = {each: offset for each, offset in observed.group.offsets.items() if each in observed.leaving.copies}
@@ -294,7 +301,7 @@ def offsets_at_risk(observed: Observed) -> dict[TopicPartition, int]:
 
 def behind_start(observed: Observed) -> dict[TopicPartition, int]:
     """The offsets of a returning group that the new cluster has deleted."""
-    if not observed.is_back:
+    if not observed.is_return:
         return {}
     ends = observed.leaving.ends
     return {each: offset for each, offset in observed.unread_from.items() if each in ends and offset < ends[each][0]}

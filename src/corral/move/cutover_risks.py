@@ -72,7 +72,7 @@ def risks_of(observed: Observed, evidence: Evidence, steps: Iterable[Step]) -> l
                 stop = min(step.after, entering.copies[partition].target_start)
                 risks.append(Risk(Harm.OLDER, partition, range(start, stop)))
             risks += (*_deleted(observed, step), *_repeated(observed, step))
-    if observed.is_back or not evidence.is_copying:
+    if observed.is_return or not evidence.is_copying:
         waiting = {each: offset for each, offset in observed.unread_from.items() if each in entering.copies}
         risks += _uncopied(observed, Harm.UNCOPIED, waiting, observed.leaving.ends)
         risks += _uncopied(observed, Harm.UNCOMMITTED, dict.fromkeys(observed.other_ends, 0), observed.other_ends)

@@ -61,8 +61,10 @@ class SchemaGuard:
 
     def expect(self, copied: Container[str]) -> None:
         """Take note of the topics that are copied now. With the registry's, all ids arrive."""
-        options = self._options
-        self._check.is_coming = options.topic in copied and not (options.source_url or options.target_url)
+        options, has_collided = self._options, self._collision is not None and self._collision[1] is not None
+        self._check.is_coming = options.topic in copied and not (
+            options.source_url or options.target_url or has_collided
+        )
 
     async def _refresh(self) -> None:
         # The target first: whatever it has got from the source is then known there, too.
@@ -101,7 +103,7 @@ class SchemaGuard:
         async with self._lock:
             # The records may use a schema that is newer than the last look.
             is_newer = any(chunk.position > self._covered.get(chunk.partition, 0) for chunk in chunks)
-            if is_newer and self._ours.exists and not (check.is_coming and check.source.is_known):
+            if is_newer and self._ours.exists:
                 await self._refresh_source()
                 self._covered |= {chunk.partition: chunk.end for chunk in chunks}
             sightings = self._sight(chunks)
@@ -127,6 +129,8 @@ class SchemaGuard:
         if revision == self._ours.schemas.revision:
             return False
         await self._theirs.refresh()
+        if self._check.is_coming:
+            await self._find_collision()
         return True
 
     def _sight(self, chunks: Iterable[Chunk[Copied]]) -> Sightings:

@@ -192,7 +192,8 @@ def test_an_unknown_registry_is_a_warning(brokers, copy, move, unknown):
         assert "has no schemas" in output
 
 
-def test_a_schema_that_is_registered_during_a_run_is_checked(brokers, move, monkeypatch):
+@pytest.mark.parametrize("topic", ["orders", "*"])
+def test_a_schema_that_is_registered_during_a_run_is_checked(brokers, move, monkeypatch, topic):
     source, target = brokers
     for broker in brokers:
         register(broker, 1, ORDER)
@@ -209,7 +210,8 @@ def test_a_schema_that_is_registered_during_a_run_is_checked(brokers, move, monk
         return await screen(*arguments)
 
     monkeypatch.setattr(Copier, "_screen", register_first)
-    assert "schema id 2" in move("run", "--once", status=1)
+    assert "schema id 2" in move("run", "--once", topic=topic, status=1)
+    assert not copied(target)
 
 
 @pytest.mark.parametrize(("schema_id", "subject"), [(1, "refunds-value"), (7, "orders-value")], ids=["id", "version"])

@@ -258,6 +258,16 @@ def test_a_returning_group_is_told_what_the_old_cluster_lacks(brokers, move):
     assert "lacks records that g has not read, such as in t-0" in move("cutover", "g", "--back")
 
 
+def test_a_return_with_swapped_clusters_is_checked_as_one(brokers, move):
+    source, target = brokers
+    source.create_topic("t")
+    move("run", "--once")
+    write(target, "a1 a2")
+    create_group(target, "classic", "g", ("t", 0), 1)
+    assert "has not read all records of t-0" in move("cutover", "g", back=True, status=1)
+    assert "it reads them again" in move("cutover", "g", "--force", back=True)
+
+
 def test_a_group_gets_offsets_in_the_topics_that_its_members_were_seen_to_read(brokers, move, monkeypatch):
     source, target = brokers
     for topic in "tu":

@@ -38,7 +38,7 @@ from corral.simulation.move.shop import (
     schema_text,
 )
 from corral.simulation.move.story import Story
-from corral.simulation.move.terminal import Terminal
+from corral.simulation.move.terminal import RepeatError, Terminal
 from corral.simulation.world.computer import EPOCH_MS
 
 if TYPE_CHECKING:
@@ -360,6 +360,8 @@ class Operator(Story):
         said = [line for line in self._said[first:] if reader.name in line]
         self._tell(f"{reader.name} has seen {sorted(reader.seen)}; warnings: {said}")
         has_moved, reader.cluster = reader.cluster is not direction.target, direction.target
+        skips_late = LateCopies.SKIP in self._forth.choices | self._back.choices
+        is_following = self._forth.following is not None or self._back.following is not None
         topics = {topic for (topic, _), (_, ahead) in before.items() if ahead is not None}
         for partition, (there, ahead) in (await reader.unread(direction.target)).items():
             here, wanted = before[partition]
@@ -368,17 +370,21 @@ class Operator(Story):
             if partition.topic not in topics:
                 continue
             wanted = here - reader.seen - reader.given_up if wanted is None else wanted
-            if skipped := there - (ahead or set()) - reader.seen - reader.given_up - (here - wanted):
+            reader.repeating |= wanted & reader.seen
+            # A run has named the stale values that it has left out.
+            stale = there - here if skips_late and partition.topic == PRICES else set()
+            if skipped := there - (ahead or set()) - reader.seen - reader.given_up - (here - wanted) - stale:
                 self._count("skip named")
                 require(
                     "skips" in about and (is_forced or ahead is None), Invariant.GROUP, f"{what}: it skips {skipped}"
                 )
                 reader.given_up |= skipped
-            if repeated := ((ahead or set()) & reader.seen) - wanted:
+            if repeated := ((ahead or set()) & reader.seen) - reader.repeating:
+                reader.repeating |= repeated
                 self._count("repeat named")
                 require("again" in about, Invariant.GROUP, f"{what}: it repeats {repeated}")
             lacking = wanted - there - reader.seen
-            if has_moved and lacking and direction.following is None and LateCopies.SKIP not in direction.choices:
+            if has_moved and lacking and not is_following and not (skips_late and partition.topic == PRICES):
                 # A killed run counts as running for a while.
                 is_named = any("lacks" in line or "no run has copied" in line for line in said)
                 require(
@@ -392,10 +398,14 @@ class Operator(Story):
         topics = self.rng.choice(((), (ORDERS, PRICES), (ORDERS,)))
 
         async def save(old: CopyClient, _: CopyClient) -> None:
-            job = Backup(folder, old, None, topics)
-            await job.begin(15)
-            await job.save_records(lambda _: None)
-            job.finish(lambda _: None)
+            try:
+                job = Backup(folder, old, None, topics)
+                await job.begin(15)
+                await job.save_records(lambda _: None)
+                job.finish(lambda _: None)
+            except BackupError as error:
+                # A write of a killed attempt has arrived late.
+                raise RepeatError(error) if "another backup command" in str(error) else error from None
 
         saved = {each: [*map(number_of, await read_log(self.old, each))] for each in PARTITIONS}
         await self.terminal.run(f"backup {topics}", save, 200)
@@ -415,15 +425,17 @@ class Operator(Story):
         registries = RegistryOptions(registers=self._registries.get(self.new) is self.new and rng.random() < 0.4)
         names, resumes = {topic.name for topic in topics}, rng.random() < 0.2
 
+        has_begun = False
+
         async def restore(_: CopyClient, new: CopyClient) -> None:
-            nonlocal resumes
+            nonlocal resumes, has_begun
             job = TopicRestore(archive, new, topics, plan.groups, {}, registries)
             await job.prepare(resume=resumes)
             job.check(lambda _: None)
             await job.compare_schemas()
             self._said += job.warnings
             self._restored |= names
-            resumes = True
+            resumes = has_begun = True
             await job.write(lambda _: None)
 
         try:
@@ -434,6 +446,8 @@ class Operator(Story):
             self._tell(f"error: {error}")
             self._count("restore refused")
             self._said.append(str(error))
+            if has_begun and SCHEMAS in names:
+                self._forth.said.append(f"{SCHEMAS} may be restored only in part: {error}")
             advice = str(error).partition("delete")[0] if "delete" in str(error) else ""
             require(SCHEMAS not in advice, Invariant.REGISTRY, f"the operator is told: {error}")
             return

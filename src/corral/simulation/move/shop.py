@@ -125,6 +125,8 @@ class Reader:
     seen: set[int] = field(default_factory=set)
     given_up: set[int] = field(default_factory=set)
     """The records that a cutover has said it skips."""
+    repeating: set[int] = field(default_factory=set)
+    """Those that a command has said it reads again."""
 
     async def offsets(self, cluster: Applications) -> dict[TopicPartition, int]:
         stored = (await fetch_group_offsets(cluster.client, [Group(self.name, GroupType.CLASSIC)])).complete()

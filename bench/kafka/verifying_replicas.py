@@ -78,7 +78,7 @@ def _consume(bench: Bench, address: str, topic: str) -> dict[str, float]:
 def _compact_differently(cluster: BrokerCluster, topic: str) -> None:
     """Broker 3 keeps some records that the others have removed, so that every key has to be followed."""
     first, _, third = cluster.brokers.values()
-    first.create_topic(
+    cluster.controller().create_topic(
         topic, 1, 3, cleanup_policy="compact", segment_bytes=str(1 << 20), min_cleanable_dirty_ratio="0.01"
     )
     for _ in range(2):
@@ -103,8 +103,8 @@ def measure(bench: Bench) -> list[Section]:
         third.start()
         third.wait_until_answering()
         cluster.wait_until_complete()
-        first.create_topic("single", 1, 1)
-        first.create_topic("replicated", 1, 3)
+        cluster.controller().create_topic("single", 1, 1)
+        cluster.controller().create_topic("replicated", 1, 3)
         _compact_differently(cluster, "compacted")
         titles = {
             "single": "one replica",

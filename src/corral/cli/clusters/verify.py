@@ -157,6 +157,8 @@ async def _with_progress(access: Access, topics: tuple[str, ...], meter: Meter) 
     rate.update(0)
 
     def progress() -> str:
+        if not meter.partitions and not meter.znodes:
+            return "connecting"
         done = f"{meter.znodes} znodes" if meter.znodes else f"{meter.partitions_done} of {meter.partitions} partitions"
         return f"{done}, {meter.bytes / 1e6:.0f} MB read, {rate.update(meter.bytes) / 1e6:.1f} MB/s"
 

@@ -167,6 +167,9 @@ def decode_records(batch: Batch) -> list[Record]:
             if (byte := data[position]) < 0x80:
                 position += 2
                 end = position - 1 + (byte >> 1)
+            elif (second := data[position + 1]) < 0x80:
+                position += 3
+                end = position - 1 + ((byte & 0x7F) >> 1 | second << 6)
             else:
                 length, position = _varint(data, position)
                 end = position + length

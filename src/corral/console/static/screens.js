@@ -15,9 +15,10 @@ import { TIMELINE } from "./views/timeline.js";
 import { TOPICS } from "./views/topics.js";
 import { TREE } from "./views/tree.js";
 import { USERS } from "./views/users.js";
+import { VERIFICATION } from "./views/verification.js";
 
 export const SECTIONS = [
-  { title: "", screens: [OVERVIEW] },
+  { title: "", screens: [OVERVIEW, VERIFICATION] },
   { title: "Kafka", screens: [TOPICS, GROUPS, BROKERS, SUBJECTS] },
   { title: "Kafka security", screens: [USERS, ACLS, QUOTAS] },
   { title: "ZooKeeper", screens: [TREE, SESSIONS, HEALTH] },

@@ -10,7 +10,7 @@ import pytest
 
 from corral.kafka.metadata.znodes import config_path, decode_config, encode_config
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.cluster import ApiVersionsRequest, MetadataRequest
+from corral.kafka.protocol.messages.cluster import ApiVersionsRequest, MetadataRequest, MetadataRequestTopic
 from corral.kafka.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
 from corral.kafka.protocol.messages.security import (
     AlterUserScramCredentialsRequest,
@@ -150,7 +150,8 @@ async def test_logins(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
 
 
 @pytest.mark.virtual_time
-async def test_a_login_that_counts_for_some_time(tmp_path: Path) -> None:
+@pytest.mark.parametrize("topics", [0, 3000], ids=["a small request", "a large request"])
+async def test_a_login_that_counts_for_some_time(tmp_path: Path, caplog: pytest.LogCaptureFixture, topics: int) -> None:
     lifetime = {"listener_name_plaintext_plain_connections_max_reauth_ms": 300}
     async with running_broker(tmp_path, **PLAIN, **lifetime) as services:
         async with await KafkaConnection.open(services) as client:
@@ -165,8 +166,11 @@ async def test_a_login_that_counts_for_some_time(tmp_path: Path) -> None:
             await log_in(client, "alice", "s3cret")
             (connection,) = (each for each in services.broker.connections if each.principal == "User:alice")
             await until(lambda: connection.gate is not None)
-            client.send(MetadataRequest(), 1)
+            client.send(MetadataRequest(topics=[MetadataRequestTopic(name="t" * 200)] * topics), 1)
             assert await client.is_closed()
+    assert "its SASL session has expired, and user 'alice' has not authenticated again" in caplog.text
+    assert "before it has logged in" not in caplog.text
+    assert "sasl.server.max.receive.size" not in caplog.text
 
 
 async def test_a_listener_without_logins_says_so(tmp_path: Path) -> None:

@@ -192,6 +192,14 @@ class ConnectionAuthentication:
     def _require(self) -> None:
         self._connection.guard(self._handle, self._listener.settings.sasl_server_max_receive_size)
 
+    def _expire(self) -> None:
+        """The session has ended. Only a new login is accepted."""
+        self._require()
+        self._connection.explain_refusal = lambda: self._complain(
+            f"its SASL session has expired, and user {self._user!r} has not authenticated again in time"
+            " (connections.max.reauth.ms, or the lifetime of its token)"
+        )
+
     def end(self) -> None:
         """The connection is closed."""
         if self._timer is not None:
@@ -206,7 +214,10 @@ class ConnectionAuthentication:
         if end - start >= 2 and key in (_CHOOSING if self._exchange is None else _PROVING):
             self._listener.dispatch(answer, data, start, end)
         else:
-            self._complain("it has sent another request before it has logged in")
+            if self._connection.explain_refusal is None:
+                self._complain("it has sent another request before it has logged in")
+            else:
+                self._connection.explain_refusal()
             self._connection.close()
 
     # What the client asks
@@ -274,7 +285,7 @@ class ConnectionAuthentication:
         self.end()
         self._lifetime_ms = self._listener.lifetime_ms(self._mechanism, exchange)
         if self._lifetime_ms:
-            self._timer = asyncio.get_running_loop().call_later(self._lifetime_ms / 1000, self._require)
+            self._timer = asyncio.get_running_loop().call_later(self._lifetime_ms / 1000, self._expire)
 
     # Refusals
 

@@ -157,6 +157,7 @@ class Connection(asyncio.BufferedProtocol):
         "_unmuting",
         "client_host",
         "client_id",
+        "explain_refusal",
         "gate",
         "is_closed",
         "listener",
@@ -178,6 +179,8 @@ class Connection(asyncio.BufferedProtocol):
         self.is_closed: Shared[bool] = False
         self.login: ConnectionAuthentication | None = None
         """How the client logs in; None if the listener demands no login."""
+        self.explain_refusal: Callable[[], None] | None = None
+        """While the SASL session has expired: logs that, as the reason why a request is refused."""
         self.gate: Shared[Handle | None] = None
         """Handles requests instead of the broker, as long as the client has to log in."""
         self.was_active: Shared[bool] = True
@@ -331,14 +334,29 @@ class Connection(asyncio.BufferedProtocol):
 
     def guard(self, gate: Handle, request_bytes_max: int) -> None:
         """Let ``gate`` handle all requests from now on, until :meth:`admit`."""
-        self.gate = gate
+        self.gate, self.explain_refusal = gate, None
         self.request_bytes_max = request_bytes_max
 
     def admit(self, principal: str) -> None:
         """The client has proved who it is: let the broker handle its requests."""
         self.principal = principal
-        self.gate = None
+        self.gate = self.explain_refusal = None
         self.request_bytes_max = self._service.request_bytes_max
+
+    def _refuse_size(self, size: int) -> None:
+        """Close the connection, because the client has announced a request that is too large."""
+        if self.explain_refusal is not None:
+            self.explain_refusal()
+        else:
+            log.log(
+                logging.DEBUG if size == _SRVR else logging.WARNING,
+                "closing the connection of %s: it announced a request of %d bytes, and %s=%d",
+                self.client_host,
+                size,
+                "socket.request.max.bytes" if self.gate is None else "sasl.server.max.receive.size",
+                self.request_bytes_max,
+            )
+        self.close()
 
     def mute(self) -> None:
         """Handle no more requests until :meth:`unmute`."""
@@ -385,15 +403,7 @@ class Connection(asyncio.BufferedProtocol):
         while end - position >= _SIZE_BYTES and not self.is_closed:
             (size,) = _SIZE.unpack_from(data, position)
             if not 0 <= size <= self.request_bytes_max:
-                log.log(
-                    logging.DEBUG if size == _SRVR else logging.WARNING,
-                    "closing the connection of %s: it announced a request of %d bytes, and %s=%d",
-                    self.client_host,
-                    size,
-                    "socket.request.max.bytes" if self.gate is None else "sasl.server.max.receive.size",
-                    self.request_bytes_max,
-                )
-                self.close()
+                self._refuse_size(size)
                 break
             needed = _SIZE_BYTES + size
             if end - position < needed:

@@ -263,6 +263,14 @@ class Member:
         """Start scripts give emptied controllers the old cluster id. The nodes that remain must not follow them."""
         own_id, own_ms = self._cluster_id(), self._created_ms()
         if None not in (own_id, hello.cluster_id) and own_id != hello.cluster_id:
+            if hello.node_id in self.status().voters:
+                # The side that serves has a majority of the voters. They may have begun again with empty disks.
+                alone = hello.node_id if self._is_serving else self._settings.node_id
+                raise RefusedError(
+                    f"the controller belongs to cluster {own_id}, and its voter {hello.node_id} to {hello.cluster_id}."
+                    f" Do not empty node {alone}: if other voters have lost their disks, it may hold the only data. See"
+                    " docs/kafka/kraft.md#empty-controllers-have-begun-a-cluster"
+                )
             raise RefusedError(
                 f"the controller belongs to cluster {own_id}, and the other node to {hello.cluster_id}; check"
                 " the addresses of the controllers and the directories of both"

@@ -199,6 +199,25 @@ def test_a_survivor_does_not_follow_a_second_cluster(tmp_path: Path, caplog: pyt
     asyncio.run(scenario())
 
 
+def test_the_only_node_with_data_says_so(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with Nodes(tmp_path, (1, 2, 3)) as nodes:
+            for node_id in (1, 2, 3):
+                nodes.write(node_id, nodes.voters(1, 2, 3))
+            await nodes.start(1, 2, 3)
+            await nodes.stop(3)
+            for node_id in (1, 2):
+                await nodes.lose_disk(node_id)
+            await nodes.stop(*nodes.running)
+            await nodes.start(1, 2)
+            with pytest.raises(
+                client.AuthFailedError, match=r"Do not empty node 3: .* the only data.*#empty-controllers"
+            ):
+                await nodes.start(3)
+
+    asyncio.run(scenario())
+
+
 def test_a_broker_refuses_controllers_that_have_lost_the_metadata(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

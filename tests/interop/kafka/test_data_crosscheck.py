@@ -171,7 +171,11 @@ def flatten(value: object, path: str = "") -> Iterator[tuple[str, object]]:
 async def answer(client: KafkaConnection, request: Message, version: int) -> object:
     """What the broker says; None if it closes the connection."""
     try:
-        return comparable(await client.ask(request, version))
+        response = await client.ask(request, version)
+        if isinstance(response, data.ProduceResponse) and outcomes(response)[0][0] == ErrorCode.NOT_ENOUGH_REPLICAS:
+            # Corral lets an unknown producer retry once, unless it begins at sequence number 0.
+            response = await client.ask(request, version)
+        return comparable(response)
     except (asyncio.IncompleteReadError, ConnectionError):
         return None
 

@@ -83,8 +83,6 @@ class Producer(KafkaClient):
     def _begin_identity(self, answer: InitProducerIdResponse) -> None:
         self._identity = answer.producer_id, answer.producer_epoch
         self._sequences = [0] * PARTITIONS
-        self._known_in: set[int] = set()
-        """The partitions that have acknowledged something of this identity."""
 
     async def _identify(self) -> None:
         """Get a producer id and epoch."""
@@ -135,7 +133,7 @@ class Producer(KafkaClient):
     def _add_request(self, partitions: Sequence[int]) -> AddPartitionsToTxnRequest:
         assert self._identity is not None
         return AddPartitionsToTxnRequest(
-            v3_and_below_transactional_id=self.host.name,
+            v3_and_below_transactional_id=self.transactional_id or "",
             v3_and_below_producer_id=self._identity[0],
             v3_and_below_producer_epoch=self._identity[1],
             v3_and_below_topics=[AddPartitionsToTxnTopic(name=self.routes.topic, partitions=list(partitions))],
@@ -145,7 +143,10 @@ class Producer(KafkaClient):
         assert self._identity is not None
         producer_id, epoch = self._identity
         return EndTxnRequest(
-            transactional_id=self.host.name, producer_id=producer_id, producer_epoch=epoch, committed=commits
+            transactional_id=self.transactional_id or "",
+            producer_id=producer_id,
+            producer_epoch=epoch,
+            committed=commits,
         )
 
     async def work(self) -> None:
@@ -165,15 +166,11 @@ class Producer(KafkaClient):
     async def _send_unfinished(self) -> None:
         partition = self._unfinished[0].partition
         leader = await self.routes.to_leader(partition)
-        # As with Apache's, a broker that does not know the producer begins with any sequence number. So if the first
-        # batch were truncated, the second one could take its place.
-        batches = self._unfinished if partition in self._known_in else self._unfinished[:1]
-        sent = [(batch, leader.post(self._make_request(batch))) for batch in batches]
+        sent = [(batch, leader.post(self._make_request(batch))) for batch in self._unfinished]
         has_failed = False
         for batch, answer in sent:
             error = note_offsets(batch.records, await answered(answer, ProduceResponse))
             if not error:
-                self._known_in.add(partition)
                 if not has_failed:
                     self._unfinished.remove(batch)
                 continue
@@ -250,7 +247,7 @@ class TransactionalProducer(Producer):
     async def _add(self, partitions: Sequence[int]) -> bool:
         request = self._add_request(partitions)
         while True:
-            coordinator = await self.routes.coordinator(self.host.name, CoordinatorType.TRANSACTION)
+            coordinator = await self.routes.coordinator(self.transactional_id or "", CoordinatorType.TRANSACTION)
             answer = await coordinator.ask(request, AddPartitionsToTxnResponse)
             codes = {each.partition_error_code for each in answer.results_by_topic_v3_and_below[0].results_by_partition}
             if codes == {ErrorCode.NONE}:
@@ -264,7 +261,7 @@ class TransactionalProducer(Producer):
         if commits:
             transaction.outcome = Outcome.UNKNOWN
         while True:
-            coordinator = await self.routes.coordinator(self.host.name, CoordinatorType.TRANSACTION)
+            coordinator = await self.routes.coordinator(self.transactional_id or "", CoordinatorType.TRANSACTION)
             answer = await coordinator.ask(request, EndTxnResponse)
             if self.routes.passes(answer.error_code):
                 await asyncio.sleep(RETRY_S)

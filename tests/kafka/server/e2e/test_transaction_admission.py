@@ -25,8 +25,10 @@ pytestmark = pytest.mark.virtual_time
 
 
 def transactional(partitions: int, sequence: int = 0):
-    batch = packed(record(0), attributes=TRANSACTIONAL, producer_id=5, producer_epoch=0, base_sequence=sequence)
-    return request_of(*[batch] * partitions, transactional_id="x")
+    """``sequence`` is that of the first partition."""
+    producer = {"attributes": TRANSACTIONAL, "producer_id": 5, "producer_epoch": 0}
+    first, other = (packed(record(0), base_sequence=each, **producer) for each in (sequence, 0))
+    return request_of(first, *[other] * (partitions - 1), transactional_id="x")
 
 
 def codes(response) -> list[int]:

@@ -90,7 +90,7 @@ class Producer:
 class Producers:
     """All producers of one partition, by producer id."""
 
-    __slots__ = ("_by_id", "_ended", "_open")
+    __slots__ = ("_by_id", "_ended", "_open", "has_expired")
 
     def __init__(self, producers: Iterable[tuple[int, Producer]] = ()) -> None:
         self._by_id: Shared[dict[int, Producer]] = dict(producers)
@@ -101,6 +101,8 @@ class Producers:
         self._open: Shared[dict[int, int]] = {key: start for start, key in sorted(starts)}
         self._ended: Shared[list[EndedTransaction]] = []
         """Ended by a marker that is not replicated yet: it may be lost with this leader."""
+        self.has_expired = False
+        """Whether :meth:`expire` has forgotten a producer."""
 
     def __len__(self) -> int:
         return len(self._by_id)
@@ -110,6 +112,10 @@ class Producers:
 
     def get(self, producer_id: int) -> Producer | None:
         return self._by_id.get(producer_id)
+
+    def with_open_transactions(self) -> list[tuple[int, Producer, int]]:
+        """Id, state and the transaction's first offset of each producer that has one open, oldest first."""
+        return [(producer_id, self._by_id[producer_id], start) for producer_id, start in self._open.items()]
 
     @property
     def first_unstable_offset(self) -> int | None:
@@ -260,6 +266,7 @@ class Producers:
         ]
         for key in old:
             del self._by_id[key]
+            self.has_expired = True
 
 
 def read_marker(batch: bytes | memoryview) -> Marker | None:

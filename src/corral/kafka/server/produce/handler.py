@@ -53,6 +53,7 @@ _TURN_PARTITIONS_MAX: Final = TURN_NS // PARTITION_NS + 1
 """No turn appends more batches: those that the budget allows, after one that a thread has checked."""
 REQUEST_DECOMPRESSED_BYTES_MAX: Final = 1 << 30
 """Once the batches of a request have expanded to this size, its other compressed batches are refused."""
+_UNKNOWN_START: Final = "The partition lacks the earlier batches of this producer. Retry, beginning with the oldest one"
 _TOO_MUCH: Final = (
     f"The batches of one request may expand to {REQUEST_DECOMPRESSED_BYTES_MAX} bytes; send smaller requests"
 )
@@ -280,7 +281,13 @@ class Produce:
         if acks == ALL_REPLICAS and not partition.has_enough_replicas:
             return refuse(data, ErrorCode.NOT_ENOUGH_REPLICAS)
         code = context.pipelined_batches.error_for(self._answer.connection, data, partition.log.producers)
-        return refuse(data, code) if code else partition
+        if code:
+            return refuse(data, code)
+        # In transaction version 2 the log demands sequence number 0. Without acknowledgements no client retries.
+        version = transaction_version(self._version, is_transactional=bool(self._request.transactional_id))
+        if acks and not version and context.pipelined_batches.may_overtake(partition, data):
+            return refuse(data, ErrorCode.NOT_ENOUGH_REPLICAS, _UNKNOWN_START)
+        return partition
 
     def _append(
         self,

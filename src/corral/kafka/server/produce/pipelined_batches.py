@@ -4,6 +4,11 @@ A broker may refuse one batch of an idempotent producer and be ready for the nex
 log did not know the producer, it would accept that next batch, and the first would be lost (KAFKA-15591). Otherwise it
 would report OUT_OF_ORDER_SEQUENCE_NUMBER. Then librdkafka bumps its epoch for all partitions, and its retries are no
 longer recognised as duplicates (librdkafka's issue 4953).
+
+The first batch may also have gone to another leader, or have been truncated. So a batch of an unknown producer that
+does not begin at sequence number 0 gets a retriable error once. A client retries its oldest batch first: either the
+missing one comes then, or the refused batch was the oldest, as after a topic was created again. Demanding 0 with
+OUT_OF_ORDER_SEQUENCE_NUMBER would be a fatal error for such a producer in librdkafka.
 """
 
 from __future__ import annotations
@@ -20,6 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Hashable
 
     from corral.kafka.log.producer_state.producers import Producers
+    from corral.kafka.replication.partition import Partition
     from corral.kafka.server.network.connection import Connection
     from corral.kafka.server.produce.codec import PartitionData
 
@@ -32,6 +38,8 @@ _TEMPORARY_ERRORS: Final = frozenset(
         ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     }
 )
+_IN_FLIGHT_RECORDS_MAX: Final = 1 << 26
+"""No producer has this many records in flight, so its first batch was acknowledged before a later sequence number."""
 _REFUSALS_MAX: Final = 10_000
 """About 4 MB. An entry is needed only until the next requests of its connection are read."""
 
@@ -42,6 +50,8 @@ class PipelinedBatches:
     def __init__(self) -> None:
         self._refusals: OrderedDict[Hashable, tuple[int, ErrorCode]] = OrderedDict()
         """The sequence number after the refused batch, and the error."""
+        self._starts: OrderedDict[Hashable, int] = OrderedDict()
+        """For unknown producers, the sequence number with which each has tried to begin in a leader epoch."""
 
     def note_refusal(self, connection: Connection, data: PartitionData, code: int) -> None:
         """A batch was not appended."""
@@ -62,6 +72,24 @@ class PipelinedBatches:
             return ErrorCode.NONE
         sequence, code = self._refusals.get(_key(connection, data, header), (None, ErrorCode.NONE))
         return code if sequence == header.base_sequence else ErrorCode.NONE
+
+    def may_overtake(self, partition: Partition, data: PartitionData) -> bool:
+        """Whether a batch may be ahead of its producer's first one. False when the producer repeats it."""
+        header, producers = _idempotent_header(data), partition.log.producers
+        if header is None or not 0 < header.base_sequence < _IN_FLIGHT_RECORDS_MAX:
+            return False
+        if producers.get(header.producer_id) is not None:
+            return False
+        # The first leader has had every batch. If it may have forgotten the producer, that explains the gap.
+        if partition.leader_epoch == 0 and (producers.has_expired or partition.log.start_offset):
+            return False
+        key = weakref.ref(partition), partition.leader_epoch, header.producer_id, header.producer_epoch
+        if self._starts.get(key) == header.base_sequence:
+            return False
+        self._starts[key] = header.base_sequence
+        if len(self._starts) > _REFUSALS_MAX:
+            self._starts.popitem(last=False)
+        return True
 
 
 def _idempotent_header(data: PartitionData) -> BatchHeader | None:

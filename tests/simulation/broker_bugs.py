@@ -5,6 +5,8 @@ Most have been real ones, of Apache's broker; the numbers are those of the propo
 
 from __future__ import annotations
 
+import asyncio
+import itertools
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
@@ -26,7 +28,10 @@ from corral.kafka.replication.followers import Followers
 from corral.kafka.replication.journal_loader import JournalLoader
 from corral.kafka.replication.partition import Partition
 from corral.kafka.server.coordinators import offset_commits
+from corral.kafka.server.coordinators.hanging_transactions import HangingTransactions
+from corral.kafka.server.coordinators.suspect_transactions import SuspectTransactions
 from corral.kafka.server.fetch import followers as follower_fetch
+from corral.kafka.server.handlers.markers import MarkerHandlers
 from corral.kafka.server.produce.transaction_admission import TransactionAdmission
 from corral.kafka.transactions.markers import MarkerSender
 from corral.simulation.kafka.faults import DEAF_TO_A_CLIENT, POWER_OF_ONE
@@ -159,6 +164,12 @@ def only_the_last_batch_known_after_a_restart(patch: Patch) -> None:
     patch.setattr(leader_append, "find_written", lambda *_: None)
 
 
+def hanging_transactions_left_open(patch: Patch) -> None:
+    """Before KIP-664, and in Apache's broker until an operator acts."""
+    patch.setattr(HangingTransactions, "_examine", lambda *_: asyncio.Event().wait())
+    patch.setattr(SuspectTransactions, "holds_marker", lambda *_: False)
+
+
 def late_records_accepted(patch: Patch) -> None:
     """Before KIP-890: a record that comes after the end of its transaction begins one that nobody ends."""
     patch.setattr(TransactionAdmission, "admit", lambda self, identity, producer, partitions, done, *, adds: done({}))
@@ -166,6 +177,17 @@ def late_records_accepted(patch: Patch) -> None:
 
 def transactions_completed_without_their_markers(patch: Patch) -> None:
     """A partition that cannot take the end of a transaction at this moment is left out."""
+    append, numbers = MarkerHandlers.append, itertools.count(1)
+
+    def refuse_some(self: MarkerHandlers, marker: Any, keys: Any, done: Any) -> None:
+        if next(numbers) % 10:
+            append(self, marker, keys, done)
+        else:
+            done(dict.fromkeys(keys, ErrorCode.NOT_ENOUGH_REPLICAS))
+
+    patch.setattr(MarkerHandlers, "append", refuse_some)
+    hanging_transactions_left_open(patch)
+    patch.setattr(SuspectTransactions, "has_older", lambda *_: False)
     patch.setattr(MarkerSender, "_retry", lambda self, delivery, partitions, _: self._accepted(delivery, partitions))
 
 
@@ -280,8 +302,7 @@ BUGS = (
         producers=1,
         transactional_producers=3,
         members=0,
-        fault_pause_s=0.8,
-        seed=6,
+        seconds=2.0,
     ),
     Bug(offsets_of_aborted_transactions_counted, ("slow link",), 16, (Invariant.ATOMIC,), processors=2),
     Bug(unstable_offsets_returned, ("slow link",), 16, (Invariant.ATOMIC,), processors=2),

@@ -55,6 +55,9 @@ SECTIONS: Final = {
             "corral.cli.messaging.topic", "Topics and their records, on any broker of Kafka's protocol."
         ),
         "group": Subcommand("corral.cli.messaging.group", "Consumer groups, on any broker of Kafka's protocol."),
+        "transaction": Subcommand(
+            "corral.cli.messaging.transaction", "Open and hanging transactions, on any broker of Kafka's protocol."
+        ),
         "schema": Subcommand("corral.cli.schema", "Subjects and their versions, in any schema registry."),
         "acl": Subcommand("corral.cli.messaging.acl", "ACLs of topics and groups, on any broker of Kafka's protocol."),
         "user": Subcommand("corral.cli.messaging.user", "SCRAM users, on any broker of Kafka's protocol."),

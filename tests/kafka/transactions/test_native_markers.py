@@ -11,6 +11,7 @@ from corral.kafka.metadata.internal_topics import OFFSETS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.transactions import WritableTxnMarker
 from corral.kafka.records.batch import TRANSACTIONAL
+from corral.kafka.server.coordinators.suspect_transactions import SuspectTransactions
 from corral.kafka.server.handlers import markers
 from corral.system.native import NATIVE
 from tests.support.kafka.data_path import use_python
@@ -37,7 +38,10 @@ def end_transactions(directory, seed):
         ),
         SimpleNamespace(partition=lambda *_: None),
         broker.replicas,
-        SimpleNamespace(transaction_ended=lambda *arguments: history.append(arguments)),
+        SimpleNamespace(
+            transaction_ended=lambda *arguments: history.append(arguments),
+            suspects=SuspectTransactions(broker.replicas),
+        ),
     )
     epoch = 1
     for step in range(150):

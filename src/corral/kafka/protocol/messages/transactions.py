@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from corral.kafka.protocol.messages.brokers import PRIVATE_TAG
 from corral.kafka.protocol.messages.common import PartitionError
 from corral.kafka.protocol.schema import Message, Struct, array, boolean, int8, int16, int32, int64, string, uuid
 
@@ -240,6 +241,16 @@ class DescribeTransactionsTransactionState(Struct):
     producer_epoch: int = int16()
     topics: list[DescribeTransactionsTopicData] = array(DescribeTransactionsTopicData)
 
+    def is_going_to_end(self, partition: tuple[str, int], producer_epoch: int) -> bool:
+        """Whether the coordinator still has to send the marker for a partition's open transaction of an epoch."""
+        # The end of a transaction may raise the epoch by one.
+        is_ending = self.transaction_state.startswith("Prepare")
+        return (
+            (is_ending or self.transaction_state == "Ongoing")
+            and 0 <= self.producer_epoch - producer_epoch <= is_ending
+            and any(each.topic == partition[0] and partition[1] in each.partitions for each in self.topics)
+        )
+
 
 class DescribeTransactionsResponse(Message, key=65, versions="0", flexible="0+"):
     """The state of each transaction."""
@@ -255,6 +266,16 @@ class ListTransactionsRequest(Message, key=66, versions="0-2", flexible="0+"):
     producer_id_filters: list[int] = array(int64)
     duration_filter: int = int64("1+", default=-1)
     transactional_id_pattern: str | None = string("2+", nullable="0+", default=None)
+    lists_undecided: bool = boolean(tag=PRIVATE_TAG, tagged="0+")
+    """Corral then lists the hanging transactions that an operator has to end, in the partitions that it leads."""
+
+
+class UndecidedTransaction(Struct):
+    topic: str = string()
+    partition_index: int = int32()
+    start_offset: int = int64()
+    producer_id: int = int64()
+    reason: str = string()
 
 
 class ListTransactionsTransactionState(Struct):
@@ -270,3 +291,4 @@ class ListTransactionsResponse(Message, key=66, versions="0-2", flexible="0+"):
     error_code: int = int16()
     unknown_state_filters: list[str] = array(string)
     transaction_states: list[ListTransactionsTransactionState] = array(ListTransactionsTransactionState)
+    undecided: list[UndecidedTransaction] = array(UndecidedTransaction, tag=PRIVATE_TAG, tagged="0+")

@@ -17,8 +17,10 @@ from corral.kafka.protocol.messages.transactions import (
 )
 from corral.kafka.replication.journal import TopicJournal
 from corral.kafka.replication.journal_loader import JournalLoader
+from corral.kafka.server.coordinators.hanging_transactions import HangingTransactions
 from corral.kafka.server.coordinators.request_batcher import RequestBatcher
 from corral.kafka.server.coordinators.timer import Timer
+from corral.kafka.server.coordinators.transaction_evidence import TransactionEvidence
 from corral.kafka.server.deleted_topics import DeletedTopics
 from corral.kafka.server.handlers.markers import MarkerHandlers
 from corral.kafka.server.produce.transaction_admission import TransactionAdmission
@@ -83,9 +85,15 @@ class Transactions:
         self._loader = JournalLoader(TRANSACTIONS, replicas, self.coordinator, machine, is_compacted=True)
         self.admission = TransactionAdmission(clock, links, loop, metadata, node_id, replicas, self.coordinator)
         self.markers = MarkerHandlers(clock, groups, metadata, replicas, self.admission)
+        self.suspects = self.admission.suspects
+        evidence = TransactionEvidence(links, metadata, zookeeper)
+        self._hanging = HangingTransactions(
+            settings, clock, evidence, logs, loop, self.markers, metadata, replicas, self.suspects
+        )
 
     def close(self) -> None:
         """Stop all work."""
+        self._hanging.close()
         self.admission.close()
         self.producer_ids.close()
         self._deleted.close()

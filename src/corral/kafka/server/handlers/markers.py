@@ -80,6 +80,10 @@ class MarkerHandlers:
             if not missing:
                 done(failures)
 
+        suspects = self.transaction_admission.suspects
+        if suspects.by_producer and (held := {key for key in keys if suspects.holds_marker(key, marker)}):
+            failures.update(dict.fromkeys(held, ErrorCode.NOT_ENOUGH_REPLICAS))
+            keys = [key for key in keys if key not in held]
         now_ms = self.clock.wall_ms()
         batch = marker_batch(marker, now_ms)
         left = keys

@@ -32,6 +32,7 @@ from corral.kafka.protocol.messages.transactions import (
     ListTransactionsResponse,
     ListTransactionsTransactionState,
     TxnOffsetCommitRequest,
+    UndecidedTransaction,
 )
 from corral.kafka.server.handlers.groups.classic import caller
 from corral.kafka.server.produce.transaction_admission import Refused
@@ -268,6 +269,19 @@ class TransactionHandlers:
 
     async def list_transactions(self, request: Request, message: ListTransactionsRequest) -> None:
         """The transactional ids that this broker coordinates, filtered."""
+        if message.lists_undecided:
+            undecided = [
+                UndecidedTransaction(
+                    topic=each.partition.topic,
+                    partition_index=each.partition.index,
+                    start_offset=each.transaction.start_offset,
+                    producer_id=each.transaction.producer_id,
+                    reason=each.problem,
+                )
+                for each in self.transaction_admission.suspects.undecided()
+            ]
+            request.reply(ListTransactionsResponse(undecided=undecided))
+            return
         if self.transactions.is_loading:
             request.reply(ListTransactionsResponse(error_code=ErrorCode.COORDINATOR_LOAD_IN_PROGRESS))
             return

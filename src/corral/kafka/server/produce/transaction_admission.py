@@ -21,6 +21,7 @@ from corral.kafka.protocol.messages.transactions import (
 from corral.kafka.protocol.partitions import PartitionKey
 from corral.kafka.records.batch import HEADER_BYTES, BatchHeader
 from corral.kafka.server.coordinators.request_batcher import RequestBatcher
+from corral.kafka.server.coordinators.suspect_transactions import SuspectTransactions
 from corral.kafka.transactions.transaction import SECOND_PROTOCOL
 from corral.system.backoff import Backoff
 
@@ -53,6 +54,9 @@ _RETRIED: Final = (
 )
 """Producers do not expect these errors from a partition; NOT_ENOUGH_REPLICAS makes them try again."""
 
+_HELD: Final = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+"""For records that wait for the end of a hanging transaction. Produce and TxnOffsetCommit are both retried after it."""
+
 Producer = tuple[int, int]
 """Producer id and epoch."""
 Refused = Mapping[PartitionKey, ErrorCode]
@@ -83,6 +87,7 @@ class TransactionAdmission:
         self._node_id = node_id
         self._replicas = replicas
         self._transactions = transactions
+        self.suspects = SuspectTransactions(replicas)
         self._requests: RequestBatcher[AddPartitionsToTxnTransaction] = RequestBatcher(
             links.new, lambda transactions: AddPartitionsToTxnRequest(transactions=list(transactions))
         )
@@ -105,6 +110,9 @@ class TransactionAdmission:
         """For C: admit the batches of a Produce request if that needs no other broker. Else :meth:`admit` decides."""
         if self._coordinator(transactional_id) != self._node_id:
             return False
+        for partition in partitions:
+            if self.suspects.has_older(partition, producer):
+                return False
         transactions = self._transactions
         if version < ADDS_PARTITIONS:
             return transactions.has_partitions(transactional_id, producer, partitions)
@@ -142,6 +150,9 @@ class TransactionAdmission:
         def answered(codes: Refused) -> None:
             del self._checks[check]
             refused = {each: code for each, code in codes.items() if code}
+            for each in unknown:
+                if each not in refused and self.suspects.holds_records(each, producer):
+                    refused[each] = _HELD
             if not adds:
                 # In the first protocol the next transaction may have the same epoch, so that the log cannot tell a late
                 # record from one of the next transaction.

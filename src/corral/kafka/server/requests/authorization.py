@@ -442,6 +442,9 @@ def _list_transactions(_: MetadataCache, authorizer: Authorizer, request: Reques
             for state in response.transaction_states
             if authorizer.allows(request, Operation.DESCRIBE, TRANSACTIONAL_ID, state.transactional_id)
         ]
+        response.undecided = [
+            each for each in response.undecided if authorizer.allows(request, Operation.DESCRIBE, TOPIC, each.topic)
+        ]
 
     request.amend(leave_out)
     return True

@@ -1,0 +1,143 @@
+"""Decides how a hanging transaction has ended, from the coordinator's journal and the partition's log. No I/O.
+
+A transaction hangs when it is open in a partition and its coordinator will send no marker. A power failure does that in
+two ways. The journal may have lost the transaction, which then was never committed. Or the partition may have lost the
+marker, which may have been a commit.
+
+In transaction version 2 each transaction has an epoch of its own, which tells the two apart. Older producers use one
+epoch for many transactions, so these are counted on both sides. No clock is compared with another.
+"""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from corral.kafka.protocol.partitions import PartitionKey
+from corral.kafka.transactions.transaction import ENDING, EPOCH_MAX, SECOND_PROTOCOL, State, Transaction
+
+
+class OpenTransaction(NamedTuple):
+    """A transaction as a partition knows it."""
+
+    partition: PartitionKey
+    producer_id: int
+    epoch: int
+    start_offset: int
+
+
+class Verdict(enum.Enum):
+    """What the leader does about an open transaction."""
+
+    LIVE = enum.auto()
+    """The coordinator is going to end it."""
+    COMMIT = enum.auto()
+    ABORT = enum.auto()
+    FORGOTTEN = enum.auto()
+    """The coordinator has no record of it. It is aborted, and its producer is fenced."""
+    UNDECIDED = enum.auto()
+
+
+class EarlierMarkers(NamedTuple):
+    """What a partition's log has of a producer epoch before the open transaction."""
+
+    with_records: int
+    """Markers that have ended records."""
+    total: int
+    """All markers. A transaction may have no records here, and a coordinator may repeat a marker."""
+    has_all_records: bool
+    """Whether the count began no later than the epoch's first batch."""
+    has_whole_log: bool
+    """Whether it began at offset 0."""
+
+
+@dataclass(slots=True)
+class JournalHistory:
+    """What ``__transaction_state`` has about one producer epoch and one partition. :meth:`add` takes it in order.
+
+    Compaction removes the oldest records of a key first, so the journal has an unbroken end of the history.
+    """
+
+    transaction: OpenTransaction
+    transactional_id: str | None = None
+    """None if the journal does not have the producer."""
+    is_complete: bool = True
+    """Whether the history begins before the epoch's first transaction."""
+    results: list[bool] = field(default_factory=list)
+    """For each completed transaction with the partition, whether it was committed."""
+    is_live: bool = False
+    """Whether a transaction with the partition is not completed yet."""
+    is_committing: bool = False
+    """Whether the commit of that transaction is decided. The coordinator repeats its markers after a restart."""
+    has_own_epoch: bool = False
+    """Whether the last of :attr:`results` followed transaction version 2."""
+
+    def add(self, transactional_id: str, state: Transaction) -> None:
+        """Take the next record of the journal."""
+        wanted = self.transaction
+        if state.producer_id == wanted.producer_id:
+            epoch = state.epoch
+        elif state.previous_producer_id == wanted.producer_id:
+            # The record that completes an id's last transaction has the next id, with epoch 0.
+            epoch = EPOCH_MAX + state.epoch
+        else:
+            return
+        is_first, self.transactional_id = self.transactional_id is None, transactional_id
+        is_completed = state.state in (State.COMPLETE_COMMIT, State.COMPLETE_ABORT)
+        is_ending = state.state in ENDING
+        # In version 2 the end of a transaction has the epoch of the next one.
+        is_raised = state.client_version >= SECOND_PROTOCOL and (is_ending or is_completed)
+        own_epoch = epoch - is_raised
+        if is_first:
+            self.is_complete = own_epoch < wanted.epoch or (epoch == wanted.epoch and state.state is State.EMPTY)
+            # A completed transaction no longer names its partitions.
+            self.is_live = is_completed and is_raised and own_epoch == wanted.epoch
+            if state.state is State.PREPARE_ABORT and epoch == wanted.epoch + 1:
+                # A timeout raises the epoch in both versions.
+                own_epoch = wanted.epoch
+        if state.state is State.ONGOING or is_ending:
+            self.is_live |= own_epoch == wanted.epoch and wanted.partition in state.partitions
+            self.is_committing = self.is_live and state.state is State.PREPARE_COMMIT and not is_raised
+            return
+        # Only the completion counts: the coordinator disregards a record whose write has timed out.
+        if self.is_live and is_completed:
+            self.results.append(state.state is State.COMPLETE_COMMIT)
+            self.has_own_epoch = is_raised and own_epoch == wanted.epoch
+        self.is_live = self.is_committing = False
+
+    @property
+    def needs_markers(self) -> bool:
+        """Whether a count of the partition's markers can change what :func:`decide` returns."""
+        return self.is_complete and (self.is_committing or bool(self.results)) and not self.is_exact
+
+    @property
+    def is_exact(self) -> bool:
+        """Whether the epoch had only one transaction, which is completed."""
+        return self.has_own_epoch and len(self.results) == 1
+
+
+def decide(history: JournalHistory, markers: EarlierMarkers, *, may_have_expired: bool) -> Verdict:
+    """How a transaction has ended. ``may_have_expired``: it is older than ``transactional.id.expiration.ms``."""
+    known = [Verdict.COMMIT if is_commit else Verdict.ABORT for is_commit in history.results]
+    if history.is_exact:
+        return known[0]
+    if not history.is_complete or (history.transactional_id is None and may_have_expired):
+        return Verdict.LIVE if history.is_live else Verdict.UNDECIDED
+    # The results of the epoch's transactions, in order. The last entry stands for all that come after the journal.
+    results = [*known, Verdict.LIVE] if history.is_live else [*known]
+    if not history.is_live or history.is_committing:
+        results.append(Verdict.FORGOTTEN)
+    # The open transaction is one of those from ``first`` to ``last``.
+    last = len(results) - 1
+    first = min(markers.with_records, last)
+    if markers.has_all_records:
+        # Transactions before the first batch have no records here. A producer commits no such transaction.
+        uncounted = 0 if markers.has_whole_log else [*history.results, True].index(True)
+        last = min(markers.total + uncounted, last)
+    possible = set(results[first : last + 1])
+    if Verdict.LIVE in possible:
+        return Verdict.LIVE
+    if len(possible) == 1:
+        return possible.pop()
+    return Verdict.UNDECIDED if Verdict.COMMIT in possible else Verdict.ABORT

@@ -1,0 +1,247 @@
+"""A power failure has taken the end of the coordinator's journal, or of a partition. Old copies simulate that."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import time
+from contextlib import asynccontextmanager
+
+import pytest
+
+from corral.kafka.metadata.internal_topics import TRANSACTIONS
+from corral.kafka.metadata.znodes import PartitionState, state_path
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.groups import FindCoordinatorRequest
+from corral.kafka.protocol.messages.transactions import (
+    AddPartitionsToTxnRequest,
+    AddPartitionsToTxnTopic,
+    EndTxnRequest,
+    InitProducerIdRequest,
+    ListTransactionsRequest,
+)
+from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
+from corral.kafka.server.coordinators.transaction_evidence import NoEvidenceError, TransactionEvidence
+from corral.kafka.transactions.coordinator import TransactionCoordinator
+from tests.support.kafka.batch_requests import outcomes, request_of
+from tests.support.kafka.broker_cluster import broker_cluster
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.virtual_time
+JOURNAL, PARTITION = f"{TRANSACTIONS}-0", "t-0"
+RETRIED = (
+    ErrorCode.CONCURRENT_TRANSACTIONS,
+    ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+    ErrorCode.COORDINATOR_NOT_AVAILABLE,
+    ErrorCode.NOT_COORDINATOR,
+    ErrorCode.NOT_ENOUGH_REPLICAS,
+)
+both_versions = pytest.mark.parametrize("version", [1, 2])
+
+
+class Site:
+    """One broker with the topic t, and a producer that writes one record in each transaction."""
+
+    def __init__(self, cluster, version):
+        self.cluster, self.version = cluster, version
+        self.identity, self.sequence = (-1, -1), 0
+
+    @property
+    def log(self):
+        return self.cluster.brokers[1].replicas.find("t", 0).log
+
+    async def retry(self, request, version, code_of):
+        async with asyncio.timeout(60):
+            while (code := code_of(response := await self.cluster.ask(1, request, version))) in RETRIED:
+                await asyncio.sleep(0.05)
+        assert code == 0
+        return response
+
+    async def initialize(self):
+        request = InitProducerIdRequest(transactional_id="x", transaction_timeout_ms=100_000)
+        response = await self.retry(request, 4, lambda each: each.error_code)
+        self.identity, self.sequence = (response.producer_id, response.producer_epoch), 0
+
+    async def add(self):
+        if self.version == 1:
+            request = AddPartitionsToTxnRequest(
+                v3_and_below_transactional_id="x",
+                v3_and_below_producer_id=self.identity[0],
+                v3_and_below_producer_epoch=self.identity[1],
+                v3_and_below_topics=[AddPartitionsToTxnTopic(name="t", partitions=[0])],
+            )
+            await self.retry(
+                request,
+                3,
+                lambda each: each.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code,
+            )
+
+    def produce_request(self):
+        batch = build_batch(
+            [Record(0, int(time.time() * 1000), None, b"value")],
+            attributes=TRANSACTIONAL,
+            producer_id=self.identity[0],
+            producer_epoch=self.identity[1],
+            base_sequence=self.sequence,
+        )
+        return request_of(batch, transactional_id="x")
+
+    async def write(self):
+        """Returns the offset of the record."""
+        await self.add()
+        response = await self.retry(self.produce_request(), 10 + self.version, lambda each: outcomes(each)[0][0])
+        self.sequence += 1
+        return response.responses[0].partition_responses[0].base_offset
+
+    async def end(self, commits):
+        producer_id, epoch = self.identity
+        request = EndTxnRequest(transactional_id="x", producer_id=producer_id, producer_epoch=epoch, committed=commits)
+        response = await self.retry(request, 3 + self.version, lambda each: each.error_code)
+        if self.version == 2:
+            self.identity, self.sequence = (response.producer_id, response.producer_epoch), 0
+        await asyncio.sleep(0.1)
+
+    async def transactions(self, *results):
+        for commits in results:
+            await self.write()
+            await self.end(commits)
+
+    def write_back(self, name):
+        """The log keeps what it has now."""
+        shutil.copytree(self.log.directory.with_name(name), self.cluster.directory / "kept" / name)
+
+    async def lose_power(self):
+        directory = self.log.directory.parent
+        await self.cluster.kill(1, session_ends=True)
+        for kept in (self.cluster.directory / "kept").glob("*"):
+            shutil.rmtree(directory / kept.name)
+            kept.rename(directory / kept.name)
+        for checkpoint in directory.glob("*offset-checkpoint"):
+            checkpoint.unlink()
+        await self.cluster.start(1)
+
+    async def is_committed(self, offset):
+        await until(lambda: self.log.last_stable_offset > offset)
+        return offset not in [first for _, first in self.log.aborted_transactions(0, self.log.end_offset)]
+
+
+@asynccontextmanager
+async def site_in(directory, version, **settings):
+    settings |= {"transaction_state_log_replication_factor": 1, "transaction_state_log_min_isr": 1}
+    async with broker_cluster(directory, brokers=1, **settings) as cluster:
+        await cluster.create("t", replicas=1)
+        site = Site(cluster, version)
+        await site.retry(FindCoordinatorRequest(key="x", key_type=1), 3, lambda each: each.error_code)
+        await site.initialize()
+        yield site
+
+
+@both_versions
+@pytest.mark.parametrize("next_begins", [False, True])
+async def test_a_forgotten_transaction_is_aborted(tmp_path, caplog, version, next_begins):
+    async with site_in(tmp_path, version) as site:
+        await site.transactions(True, True)
+        site.write_back(JOURNAL)
+        forgotten = await site.write()
+        await site.lose_power()
+        if next_begins:
+            await site.initialize()
+            offset = await site.write()
+            await site.end(True)
+            assert await site.is_committed(offset)
+        assert not await site.is_committed(forgotten)
+        assert await site.is_committed(0)
+    assert f"at offset {forgotten} of t-0 hangs. It is aborted, because the coordinator has no record" in caplog.text
+
+
+@both_versions
+@pytest.mark.parametrize("commits", [False, True])
+@pytest.mark.parametrize("last_stays_open", [False, True])
+async def test_a_lost_marker_is_written_again(tmp_path, version, commits, last_stays_open):
+    async with site_in(tmp_path, version) as site:
+        await site.transactions(not commits)
+        offset = await site.write()
+        site.write_back(PARTITION)
+        await site.end(commits)
+        await site.transactions(not commits)
+        if last_stays_open:
+            await site.write()
+        await site.lose_power()
+        assert await site.is_committed(offset) == commits
+
+
+@both_versions
+async def test_a_repeated_commit_does_not_reach_the_next_transaction(tmp_path, monkeypatch, version):
+    async with site_in(tmp_path, version) as site:
+        await site.write()
+        complete = TransactionCoordinator._complete
+        with monkeypatch.context() as patch:
+            patch.setattr(
+                TransactionCoordinator, "_complete", lambda *args: (site.write_back(JOURNAL), complete(*args))
+            )
+            await site.end(True)
+        forgotten = await site.write()
+        await site.lose_power()
+        assert not await site.is_committed(forgotten)
+
+
+@both_versions
+async def test_a_transaction_that_its_coordinator_knows_goes_on(tmp_path, version):
+    async with site_in(tmp_path, version) as site:
+        await site.transactions(True, False)
+        offset = await site.write()
+        await site.lose_power()
+        await asyncio.sleep(60)
+        assert site.log.last_stable_offset == offset
+        await site.write()
+        await site.end(True)
+        assert await site.is_committed(offset)
+
+
+@both_versions
+async def test_without_evidence_nothing_ends_the_transaction(tmp_path, monkeypatch, version):
+    """Neither the leader, nor the records or the abort of the producer's next instance."""
+
+    async def fail(*_):
+        raise NoEvidenceError((TRANSACTIONS, 0))
+
+    async with site_in(tmp_path, version) as site:
+        offset = await site.write()
+        site.write_back(PARTITION)
+        await site.end(True)
+        with monkeypatch.context() as patch:
+            patch.setattr(TransactionEvidence, "read_journal", fail)
+            await site.lose_power()
+            await site.initialize()
+            await site.add()
+            response = await site.cluster.ask(1, site.produce_request(), 10 + version)
+            assert outcomes(response)[0][0] == ErrorCode.NOT_ENOUGH_REPLICAS
+            await site.end(False)
+            await asyncio.sleep(100)
+            assert site.log.end_offset == offset + 1
+            assert not (await site.cluster.ask(1, ListTransactionsRequest(lists_undecided=True), 0)).undecided
+        assert await site.is_committed(offset)
+        await site.transactions(True)
+
+
+async def test_a_coordinator_that_was_replaced_proves_nothing(tmp_path):
+    async with site_in(tmp_path, 2) as site:
+        broker, path = site.cluster.brokers[1], state_path(TRANSACTIONS, 0)
+        evidence = TransactionEvidence(broker.storage.links, broker.metadata, broker.zookeeper)
+        await evidence.read_journal(0, [])
+        state = PartitionState.decode(path, (await broker.zookeeper.get(path)).data)
+        await broker.zookeeper.set(path, state._replace(leader=2, leader_epoch=state.leader_epoch + 1).encode())
+        with pytest.raises(NoEvidenceError, match="FENCED_LEADER_EPOCH"):
+            await evidence.read_journal(0, [])
+
+
+async def test_an_overdue_transaction_is_found_without_an_election(tmp_path, monkeypatch):
+    async with site_in(tmp_path, 1, transaction_max_timeout_ms=100_000) as site:
+        # Apache's older brokers take records without asking the coordinator.
+        monkeypatch.setattr(TransactionCoordinator, "has_partitions", lambda *_: True)
+        monkeypatch.setattr(TransactionCoordinator, "verify_partition", lambda *_: ErrorCode.NONE)
+        assert outcomes(await site.cluster.ask(1, site.produce_request(), 9))[0][0] == 0
+        await asyncio.sleep(90)
+        assert site.log.last_stable_offset == 0
+        await asyncio.sleep(90)
+        assert not await site.is_committed(0)

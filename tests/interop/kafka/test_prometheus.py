@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import re
 import resource
 import signal
 import subprocess
 import sys
+import threading
 import urllib.parse
 from contextlib import AsyncExitStack, closing
 from http import HTTPStatus
@@ -20,6 +22,8 @@ from confluent_kafka import ConsumerGroupTopicPartitions, KafkaError, Producer, 
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from corral import connect
+from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
+from corral.kafka.server.coordinators.suspect_transactions import open_transaction
 from corral.system.http.client import fetch
 from tests.support.interop.disks import SmallDisk, skip_without_small_disks
 from tests.support.interop.peers import PEERS, free_port
@@ -163,6 +167,7 @@ async def test_each_panel_has_data_and_each_alert_fires_for_its_fault(tmp_path):
         clients = Clients(nodes)
         await _healthy_traffic(prometheus, clients, f"{HOST}:{port}")
         await prometheus.fires("ConsumerGroupStalled", meanwhile=lambda: clients.produce("orders"))
+        await _stalls(prometheus, clients, nodes)
         await _faults_of_nodes(prometheus, clients, nodes)
         await prometheus.is_quiet("UncleanElection", "CommittedRecordsSetAside")
         await _faults_of_disks(prometheus, clients, nodes, disk, tmp_path / "second/logs")
@@ -187,6 +192,27 @@ async def _healthy_traffic(prometheus, clients, zookeeper):
                 # A secured broker does not name its topics.
                 await prometheus.until(expression.replace('topic!=""', 'topic="hidden"'))
         await prometheus.is_quiet(meanwhile=traffic)
+
+
+async def _stalls(prometheus, clients, nodes):
+    """Simulations have the real faults. Here a job never returns, and a transaction counts as undecided."""
+    broker, responds = nodes.running[1].broker, threading.Event()
+    broker.logs.run_in_thread(broker.logs.directories[0], lambda: responds.wait(2 * LIMIT_S), lambda: None)
+    await clients.create("hanging", [2])
+    await clients.produce("hanging")
+    leader = nodes.running[2].broker
+    partition = leader.replicas.find("hanging", 0)
+    records = [Record(0, leader.clock.wall_ms(), None, b"")]
+    batch = build_batch(records, attributes=TRANSACTIONAL, producer_id=10**9, producer_epoch=0, base_sequence=0)
+    partition.append(bytearray(batch), leader.clock.wall_ms())
+    suspects = leader.serving.coordinators.transactions.suspects
+    suspects.add(partition, open_transaction(partition, 10**9), math.inf).problem = "the test says so"
+    try:
+        await prometheus.fires("TransactionHanging", "DiskHung")
+    finally:
+        responds.set()
+    assert await prometheus.query('ALERTS{alertname="CorralTransactionHanging", topic="hanging", start_offset="1"}')
+    suspects.by_producer.clear()
 
 
 async def _faults_of_nodes(prometheus, clients, nodes):

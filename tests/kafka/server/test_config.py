@@ -55,7 +55,7 @@ def test_kafkas_own_sample_is_read_without_a_word(tmp_path: Path) -> None:
 def test_every_setting_has_kafkas_name_and_default() -> None:
     """Keys of Kafka 4 are newer than the list. Those of its authorizer and our own are not in it."""
     newer = {"admin.server.", "share.coordinator.", "group.share.", "group.consumer.", "super.users", "allow.everyone"}
-    newer |= {"zookeeper.acl.private", "errors.deadletterqueue.", "auto.balance."}
+    newer |= {"zookeeper.acl.private", "log.dir.stall.timeout.ms", "errors.deadletterqueue.", "auto.balance."}
     newer |= {"log.set.aside.max.bytes", "log.dir.reserve.bytes", "replica.scrub.bytes.per.second"}
     newer |= {"log.cleaner.replica.wait.max.ms"}
     newer |= {

@@ -114,6 +114,24 @@ groups:
         annotations:
           summary: "A log directory of {{ $labels.instance }} has failed or is full."
           runbook_url: docs/operations/alerts.md#corrallogdirectoryoffline
+      - alert: CorralDiskHung
+        expr: corral_storage_stalled_seconds{job=~"corral.*"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.directory }} on {{ $labels.instance }} does not respond."
+          runbook_url: docs/operations/alerts.md#corraldiskhung
+      - alert: CorralTransactionHanging
+        expr: >-
+          corral_transactions_undecided{job=~"corral.*", topic!=""}
+          or on (job, instance) corral_transactions_undecided{job=~"corral.*"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            A transaction hangs on {{ $labels.instance }}.{{ if $labels.topic }} End it with
+            `corral transaction abort {{ $labels.topic }} -p {{ $labels.partition }} --start-offset {{ $labels.start_offset }}`,
+            or with commit in place of abort.{{ end }}
+          runbook_url: docs/operations/alerts.md#corraltransactionhanging
       - alert: CorralProduceRequestsFailing
         expr: >-
           rate(kafka_server_brokertopicmetrics_failedproducerequests_total{job=~"corral.*", topic=""}[5m])

@@ -91,6 +91,8 @@ class LogDirectory(NamedTuple):
     is_cordoned: bool = False
     checks_content: bool = False
     """Whether the broker notices an incomplete replica. Apache's brokers and older versions do not."""
+    stalled_s: float = 0.0
+    """How long its disk has not responded; 0 if it works, or if the broker cannot tell."""
 
 
 def _topic_state(topic: MetadataResponseTopic) -> TopicState:
@@ -165,6 +167,7 @@ async def describe_log_dirs(
                     usable,
                     result.is_cordoned,
                     result.checks_content,
+                    result.stalled_ms / 1000,
                 )
             )
         return {batch[0]: directories}

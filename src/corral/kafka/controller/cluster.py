@@ -86,7 +86,7 @@ class Cluster:
         self.unreachable: set[int] = set()
         """Brokers whose process seems to have ended, although their sessions have not expired yet."""
         self.full: set[int] = set()
-        """Brokers with a full disk. They stay in an ISR only if it has no others."""
+        """Brokers with a full or hung disk. They stay in an ISR only if it has no others."""
         self.topics: dict[str, Topic] = {}
         self._offline: set[tuple[str, int, int]] = set()
         """Topic, partition and broker of replicas whose log directory has failed."""

@@ -218,7 +218,7 @@ class Controller:
             self._update_registration()
 
     def report_space(self, *, is_full: bool) -> None:
-        """Say in the registration whether a disk is full. Then other brokers take over what they can."""
+        """Say in the registration whether a disk is full or hangs. Then other brokers take over what they can."""
         self.registration = self.registration._replace(is_full=is_full)
         self._update_registration()
 

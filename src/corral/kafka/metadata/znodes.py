@@ -160,7 +160,7 @@ class Registration(NamedTuple):
     """Features that the broker supports, each with its lowest and its highest level."""
     generation: Generation = Generation()
     is_full: bool = False
-    """Whether a log directory takes no records for lack of space."""
+    """Whether a log directory takes no records, for lack of space or because its disk hangs."""
 
     def encode(self, timestamp_ms: int) -> bytes:
         plain = next((each for each in self.endpoints if each.security_protocol == "PLAINTEXT"), None)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.monitor.broker_metrics import broker_metrics, broker_state, storage_metrics
 from corral.kafka.monitor.cluster_metrics import cluster_metrics
 from corral.kafka.monitor.health import Readiness, stop_obstacles
+from corral.kafka.monitor.stall_metrics import stall_metrics
 from corral.system.http.guard import HostPolicy
 from corral.system.http.probes import probe_response, stop_response
 from corral.system.http.server import HttpRequest, HttpResponse, HttpServer
@@ -102,7 +103,10 @@ class AdminPort:
         if broker is not None and broker.is_started:
             found += [each async for each in in_turns(broker_metrics(broker, self._loop_watch.idle_share()), TURN_US)]
             found += await cluster_metrics(broker)
-            found += await asyncio.to_thread(lambda: list(storage_metrics(broker)))
+            found += stall_metrics(broker)
+            # Each scrape would wait for a hung disk, and take another thread.
+            if not broker.serving.stalled_disks.has_stall:
+                found += await asyncio.to_thread(lambda: list(storage_metrics(broker)))
         return found
 
     async def _public_metrics(self) -> list[Metric]:

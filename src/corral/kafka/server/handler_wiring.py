@@ -41,6 +41,7 @@ from corral.kafka.server.handlers.topics import TopicHandlers
 from corral.kafka.server.handlers.transactions import TransactionHandlers
 from corral.kafka.server.offset_search import OffsetSearch
 from corral.kafka.server.requests.request import Handler
+from corral.kafka.server.stalled_disks import StalledDisks
 
 if TYPE_CHECKING:
     from corral.kafka.server.phases.context import StartContext
@@ -62,6 +63,7 @@ def build_handlers(
     log_offsets: LogOffsetHandlers,
     offset_search: OffsetSearch,
     recopies: Recopies,
+    stalled_disks: StalledDisks,
     throttling: Throttling,
 ) -> dict[int, Handler]:
     """The handler of each API key."""
@@ -82,7 +84,7 @@ def build_handlers(
         DescribeConfigsHandlers(group_configs, metadata, node_id, topic_configs),
         FindCoordinatorHandlers(coordinator_topics, metadata),
         GroupHandlers(clock, groups, share.store),
-        LogDirHandlers(storage.logs, recopies, replicas),
+        LogDirHandlers(storage.logs, recopies, replicas, stalled_disks),
         MetadataHandlers(authorizer, member.cluster_id, context.limited_log, metadata, topics, zookeeper),
         OffsetHandlers(clock, groups, metadata),
         QuorumHandlers(clock, member.cluster_id, entity_configs, metadata, context.quorum, zookeeper),

@@ -9,8 +9,10 @@ from corral.kafka.admin.cluster import describe_cluster, describe_log_dirs
 from corral.kafka.admin.health import partition_health
 from corral.kafka.admin.quorum import describe_quorum
 from corral.kafka.admin.safe_stop import probe_brokers
+from corral.kafka.admin.transactions import undecided_transactions
 from corral.kafka.client.client import KafkaClient
 from corral.ops.cluster.report import ClusterReport
+from corral.ops.cluster.stalls import hanging_transactions, hung_disks
 from corral.system import timeouts
 from corral.system.net.dialing import dial
 
@@ -41,12 +43,14 @@ async def _inspect(client: KafkaClient) -> ClusterReport:
     # Other brokers count one that has ended until its ZooKeeper session expires.
     ended = {broker for broker in lacking if await _refuses_connections(state.brokers[broker])}
     state = state._replace(brokers={broker: at for broker, at in state.brokers.items() if broker not in ended})
-    # The directories only add a reason to a finding, and say which brokers are unproven.
+    # The directories need an ACL, and the report can do without them.
     directories, _ = (await describe_log_dirs(client, sorted(responding), ())).split()
     failed = {broker: [row.path for row in rows if row.is_failed] for broker, rows in directories.items()}
     silent = sorted(state.brokers.keys() - responding)
     unproven = sorted(broker for broker, rows in directories.items() if not any(row.checks_content for row in rows))
-    return ClusterReport(state, partitions, failed, quorum, silent, unproven)
+    undecided, _ = (await undecided_transactions(client, sorted(responding))).split()
+    stalls = [*hung_disks(state, directories), *hanging_transactions(undecided)]
+    return ClusterReport(state, partitions, failed, quorum, silent, unproven, stalls)
 
 
 async def _refuses_connections(address: Address) -> bool:

@@ -72,6 +72,8 @@ class ClusterReport:
     """Registered brokers that do not respond."""
     unproven: Sequence[int] = ()
     """Apache's brokers and older versions. They take a replica for whole if its end is right."""
+    stalls: Sequence[Finding] = ()
+    """Hung disks and hanging transactions."""
 
     @property
     def offline(self) -> list[PartitionHealth]:
@@ -100,7 +102,7 @@ class ClusterReport:
 
     def findings(self) -> list[Finding]:
         """What is wrong, the worst first."""
-        found = []
+        found = [each for each in self.stalls if each.condition is Condition.FAILING]
         missing = self.missing_brokers
         if self.offline:
             found.append(
@@ -127,6 +129,7 @@ class ClusterReport:
             found.append(
                 Finding(Condition.FAILING, problem, "start a majority of the controllers, and read their logs")
             )
+        found += [each for each in self.stalls if each.condition is not Condition.FAILING]
         for broker in self.silent:
             problem = f"broker {broker} is registered, but does not respond at {self.state.brokers[broker]}"
             remedy = "restart it if it has ended or hangs; else check the network and advertised.listeners"
@@ -141,7 +144,7 @@ class ClusterReport:
                     broker,
                 )
             )
-        absent = {*missing, *self.silent}
+        absent = {*missing, *self.silent, *(each.broker for each in self.stalls)}
         slow = Counter(broker for each in self.under_replicated for broker in each.missing if broker not in absent)
         for broker, copies in sorted(slow.items()):
             problem = (

@@ -250,6 +250,8 @@ class DescribeLogDirsResult(Struct):
     total_bytes: int = int64("4+", default=-1, ignorable=True)
     usable_bytes: int = int64("4+", default=-1, ignorable=True)
     is_cordoned: bool = boolean("5+", ignorable=True)
+    stalled_ms: int = int64(tag=PRIVATE_TAG + 1, tagged="2+", ignorable=True)
+    """How long the directory's disk has not responded; 0 if it works."""
     checks_content: bool = boolean(tag=PRIVATE_TAG, tagged="2+", ignorable=True)
     """Whether the broker copies an incomplete replica again. Apache's brokers and older versions cannot tell one."""
 

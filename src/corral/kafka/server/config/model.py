@@ -216,6 +216,8 @@ class StorageSettings:
     """Counts if ``log.dirs`` is not set."""
     cordoned_log_dirs: tuple[str, ...] = setting(CORDONED, Items(), ())
     """Directories that get no new replicas, or ``*`` for all (KIP-1066)."""
+    log_dir_stall_timeout_ms: int = setting("log.dir.stall.timeout.ms", Whole(1000, decimal_only=True), 20_000)
+    """A disk that finishes no job for this time counts as hung, and brokers with working disks take over."""
 
     def __post_init__(self) -> None:
         if unknown := self.cordoned - set(self.directories):

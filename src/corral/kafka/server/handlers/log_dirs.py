@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from corral.kafka.replication.recopies import Recopies
     from corral.kafka.replication.replicas import Replicas
     from corral.kafka.server.requests.request import Request
+    from corral.kafka.server.stalled_disks import StalledDisks
 
 log: Final = logging.getLogger(__name__)
 
@@ -42,6 +43,7 @@ class LogDirHandlers:
     logs: LogManager
     recopies: Recopies
     replicas: Replicas
+    stalled_disks: StalledDisks
 
     async def describe(self, request: Request, message: DescribeLogDirsRequest) -> None:
         """The size of each replica, by directory."""
@@ -77,6 +79,10 @@ class LogDirHandlers:
                 )
                 topics.setdefault(topic, DescribeLogDirsTopic(name=topic)).partitions.append(size)
         result.topics = list(topics.values())
+        result.stalled_ms = round(1000 * self.stalled_disks.stalled_s(directory))
+        if result.stalled_ms:
+            # A hung network file system would block the event loop.
+            return result
         try:
             usage = shutil.disk_usage(directory.path)
         except OSError:

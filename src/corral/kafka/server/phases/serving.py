@@ -46,6 +46,7 @@ from corral.kafka.server.produce.context import ProduceContext
 from corral.kafka.server.reconfiguration import Reconfigurer
 from corral.kafka.server.requests.dispatch import Dispatcher
 from corral.kafka.server.self_fencing import SelfFencing
+from corral.kafka.server.stalled_disks import StalledDisks
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -91,6 +92,7 @@ class Serving:
     coordinators: Coordinators
     dispatcher: Dispatcher
     request_times: RequestMetrics
+    stalled_disks: StalledDisks
     throttling: Throttling
     traffic: Traffic
 
@@ -118,8 +120,14 @@ def build_serving(context: StartContext, identity: Identity, storage: Storage) -
         socket_server.security.to_brokers,
     )
     stack.callback(controller_channel.close)
-    logs.on_space = lambda: member.controller.report_space(is_full=bool(logs.full_directories))
-    logs.on_space()
+
+    def report_disks() -> None:
+        member.controller.report_space(is_full=bool(logs.full_directories) or stalled_disks.hands_over)
+
+    stalled_disks = StalledDisks(logs, config.storage.log_dir_stall_timeout_ms, context.loop, report_disks)
+    stack.callback(stalled_disks.close)
+    logs.on_space = report_disks
+    report_disks()
 
     batch_work = BatchWork(machine)
     stack.callback(batch_work.close)
@@ -184,6 +192,7 @@ def build_serving(context: StartContext, identity: Identity, storage: Storage) -
         log_offsets=log_offsets,
         offset_search=offset_search,
         recopies=replication.recopies,
+        stalled_disks=stalled_disks,
         throttling=throttling,
     )
     dispatcher = Dispatcher(
@@ -209,6 +218,7 @@ def build_serving(context: StartContext, identity: Identity, storage: Storage) -
         coordinators=coordinators,
         dispatcher=dispatcher,
         request_times=request_times,
+        stalled_disks=stalled_disks,
         throttling=throttling,
         traffic=traffic,
     )

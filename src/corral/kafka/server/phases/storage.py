@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 
 from corral.kafka.client.authentication import make_authenticator
 from corral.kafka.client.links import Links
-from corral.kafka.log.dirs.manager import LogManager
 from corral.kafka.replication.replicas import Replicas
 from corral.kafka.replication.settings import RACK_AWARE
 from corral.kafka.server.log_ownership import LogOwnership
 from corral.kafka.server.log_reports import RoleRequests, open_logs, repair_log, report_logs
 from corral.kafka.server.restored_metadata import RestoreDetector
+from corral.kafka.server.stalled_disks import WatchedLogs
 from corral.system.net.address import Address
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ log = logging.getLogger(__name__)
 class Storage:
     """The open logs. Their replicas have no roles before the controller speaks to the broker."""
 
-    logs: LogManager
+    logs: WatchedLogs
     generation: Generation
     replicas: Replicas
     ownership: LogOwnership
@@ -63,7 +63,7 @@ async def open_storage(context: StartContext, identity: Identity) -> Storage:
         else:
             role_requests.send()
 
-    logs = LogManager(
+    logs = WatchedLogs(
         config.storage.directories,
         config_of=lambda topic: identity.topic_configs[topic],
         on_failure=directory_failed,
@@ -143,7 +143,9 @@ def _make_links(context: StartContext, identity: Identity, authenticator: Authen
     )
 
 
-async def _start_tiers(context: StartContext, identity: Identity, logs: LogManager, replicas: Replicas) -> Tiers | None:
+async def _start_tiers(
+    context: StartContext, identity: Identity, logs: WatchedLogs, replicas: Replicas
+) -> Tiers | None:
     if not context.config.tiers.remote_log_storage_system_enable:
         if any(opened.config.remote_storage_enable for _, opened in logs):
             log.error(

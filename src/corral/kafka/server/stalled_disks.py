@@ -1,0 +1,139 @@
+"""Notices log directories whose disks have stopped responding, so that brokers with working disks take over.
+
+A hung disk reports no error, and the broker's session lives on. A directory is stalled when its thread has jobs and has
+finished none for ``log.dir.stall.timeout.ms``. The checkpoint of the high watermarks gives an idle directory such jobs.
+
+Nothing goes offline and no broker ends, because shared storage can stall all disks at once and then return.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from dataclasses import dataclass
+from functools import cached_property
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.log.dirs.manager import LogManager
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Callable
+
+    from corral.kafka.log.dirs.directory import LogDirectory
+
+log = logging.getLogger(__name__)
+
+_CHECKS_PER_TIMEOUT: Final = 20
+_RECOVERY_CHECKS: Final = 5
+"""A stall ends after this many checks in a row without a wait. A disk that is barely alive stays stalled."""
+_UNSYNCED_TIMEOUTS: Final = 3
+"""If no write waits for a sync, the page cache still serves clients, and a handover waits for this many timeouts."""
+
+
+class WatchedLogs(LogManager):
+    """A log manager that counts the jobs of each directory's thread."""
+
+    @cached_property
+    def jobs(self) -> Counter[LogDirectory]:
+        """The jobs that were submitted."""
+        return Counter()
+
+    @cached_property
+    def finished_jobs(self) -> dict[LogDirectory, int]:
+        """The jobs that have returned or failed. Only a directory's thread changes its count."""
+        return dict.fromkeys(self.directories, 0)
+
+    def run_in_thread(self, directory: LogDirectory, job: Callable[[], None], done: Callable[[], None]) -> None:
+        """See the base class."""
+        finished = self.finished_jobs
+
+        def counted() -> None:
+            try:
+                job()
+            finally:
+                finished[directory] += 1
+
+        self.jobs[directory] += 1
+        super().run_in_thread(directory, counted, done)
+
+
+@dataclass(slots=True)
+class _Progress:
+    """What the checks have seen of one directory. They are counted, so a pause of the process is not a stall."""
+
+    finished_jobs: int = 0
+    waiting_checks: int = 0
+    healthy_checks: int = 0
+    stalled_checks: int = 0
+    """Since the directory's last progress before the stall; 0 without a stall."""
+    hands_over: bool = False
+
+
+class StalledDisks:
+    """Checks the log directories until it is closed. ``on_change`` is called when :attr:`hands_over` has changed."""
+
+    def __init__(
+        self, logs: WatchedLogs, timeout_ms: int, loop: asyncio.AbstractEventLoop, on_change: Callable[[], None]
+    ) -> None:
+        self._logs = logs
+        self._check_s = timeout_ms / _CHECKS_PER_TIMEOUT / 1000
+        self._loop = loop
+        self._on_change = on_change
+        self._progress = {directory: _Progress() for directory in logs.directories}
+        self._timer = loop.call_later(self._check_s, self._check)
+
+    def close(self) -> None:
+        """Check no more."""
+        self._timer.cancel()
+
+    @property
+    def hands_over(self) -> bool:
+        """Whether this broker should leave its partitions to brokers whose disks work."""
+        return any(progress.hands_over for progress in self._progress.values())
+
+    @property
+    def has_stall(self) -> bool:
+        """Whether some directory is stalled."""
+        return any(progress.stalled_checks for progress in self._progress.values())
+
+    def stalled_s(self, directory: LogDirectory) -> float:
+        """How long a directory has been stalled; 0 if it works."""
+        return self._progress[directory].stalled_checks * self._check_s
+
+    def _check(self) -> None:
+        self._timer = self._loop.call_later(self._check_s, self._check)
+        handed_over = self.hands_over
+        for directory, progress in self._progress.items():
+            self._check_directory(directory, progress)
+        if self.hands_over != handed_over:
+            self._on_change()
+
+    def _check_directory(self, directory: LogDirectory, progress: _Progress) -> None:
+        finished = self._logs.finished_jobs[directory]
+        is_waiting = directory.failure is None and progress.finished_jobs == finished < self._logs.jobs[directory]
+        progress.finished_jobs = finished
+        progress.waiting_checks = progress.waiting_checks + 1 if is_waiting else 0
+        # A check can come just after a job was submitted, so one check without progress is no wait.
+        progress.healthy_checks = progress.healthy_checks + 1 if progress.waiting_checks <= 1 else 0
+        if not progress.stalled_checks:
+            if progress.waiting_checks <= _CHECKS_PER_TIMEOUT:
+                return
+            progress.stalled_checks = _CHECKS_PER_TIMEOUT
+            log.error(
+                "The disk of %s has not responded for %g s (log.dir.stall.timeout.ms). Check its device",
+                *(directory.path, self.stalled_s(directory)),
+            )
+        elif progress.healthy_checks < _RECOVERY_CHECKS:
+            progress.stalled_checks += 1
+        else:
+            if directory.failure is None:
+                log.warning("The disk of %s responds again, after %g s", directory.path, self.stalled_s(directory))
+            progress.stalled_checks, progress.hands_over = 0, False
+            return
+        if not progress.hands_over and (
+            progress.stalled_checks >= _UNSYNCED_TIMEOUTS * _CHECKS_PER_TIMEOUT
+            or any(opened.waits_for_disk for opened in directory.logs.values())
+        ):
+            progress.hands_over = True
+            log.error("Brokers with working disks take over until the disk of %s responds", directory.path)

@@ -1,0 +1,39 @@
+"""What keeps clients waiting without an error, as findings of the cluster's report."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from corral.ops.cluster.report import Condition, Finding
+from corral.ops.reporter import counted
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+
+    from corral.kafka.admin.cluster import ClusterState, LogDirectory
+    from corral.kafka.protocol.messages.transactions import UndecidedTransaction
+
+
+def hung_disks(state: ClusterState, directories: Mapping[int, Sequence[LogDirectory]]) -> Iterator[Finding]:
+    """The disks that do not respond, from the log directories of each broker."""
+    for broker, rows in sorted(directories.items()):
+        for row in (each for each in rows if each.stalled_s):
+            led = sum(each.leader == broker for each in state.partitions)
+            problem = f"the disk of {row.path} on broker {broker} has not responded for {row.stalled_s:.0f} s"
+            if led:
+                problem += f": clients may wait for the {counted(led, 'partition')} that the broker still leads"
+            remedy = "check the device and its storage; the broker returns by itself when the disk does"
+            yield Finding(Condition.FAILING if led else Condition.DEGRADED, problem, remedy, broker)
+
+
+def hanging_transactions(undecided: Mapping[int, Sequence[UndecidedTransaction]]) -> Iterator[Finding]:
+    """The transactions that an operator has to end, from the lists of their leaders."""
+    rows = [row for of_broker in undecided.values() for row in of_broker]
+    for row in sorted(rows, key=lambda each: (each.topic, each.partition_index, each.start_offset)):
+        index, offset = row.partition_index, row.start_offset
+        yield Finding(
+            Condition.FAILING,
+            f"the transaction of producer {row.producer_id} hangs: read_committed consumers wait at offset {offset} of"
+            f" {row.topic}-{index}. Its result is not known: {row.reason}",
+            "end it as docs/kafka/outages.md#hanging-transactions describes",
+        )

@@ -1,0 +1,62 @@
+"""When a disk counts as hung, and when its broker hands over. tests/simulation/test_stalls.py has whole clusters."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from types import SimpleNamespace
+
+import pytest
+
+from corral.kafka.log.dirs.directory import LogDirectory
+from corral.kafka.server.stalled_disks import StalledDisks
+from corral.system.disk.filesystem import REAL
+
+pytestmark = pytest.mark.virtual_time
+
+
+def watched(path, *, waits_for_disk=True):
+    directory = LogDirectory(path, REAL)
+    directory.logs["t", 0] = SimpleNamespace(waits_for_disk=waits_for_disk)
+    logs = SimpleNamespace(directories=[directory], jobs=Counter({directory: 1000}), finished_jobs=Counter())
+    changes = []
+    disks = StalledDisks(logs, 20_000, asyncio.get_running_loop(), lambda: changes.append(disks.hands_over))
+
+    async def finish_jobs(count, each_s):
+        for _ in range(count):
+            await asyncio.sleep(each_s)
+            logs.finished_jobs[directory] += 1
+
+    return disks, directory, finish_jobs, changes
+
+
+async def test_a_long_queue_is_no_stall(tmp_path):
+    disks, _, finish_jobs, changes = watched(tmp_path)
+    await finish_jobs(10, 18)
+    assert (changes, disks.has_stall) == ([], False)
+
+
+async def test_a_disk_that_is_barely_alive_stays_stalled(tmp_path, caplog):
+    disks, directory, finish_jobs, changes = watched(tmp_path)
+    await finish_jobs(4, 25)
+    assert changes == [True]
+    assert disks.stalled_s(directory) == pytest.approx(100, abs=2)
+    assert caplog.text.count(f"The disk of {tmp_path} has not responded for 20 s") == 1
+    await finish_jobs(100, 0.1)
+    assert (changes, disks.stalled_s(directory)) == ([True, False], 0)
+    assert f"The disk of {tmp_path} responds again" in caplog.text
+
+
+async def test_without_synced_writes_the_broker_serves_from_its_page_cache_for_a_while(tmp_path):
+    disks, _, _, changes = watched(tmp_path, waits_for_disk=False)
+    await asyncio.sleep(55)
+    assert (changes, disks.has_stall) == ([], True)
+    await asyncio.sleep(10)
+    assert changes == [True]
+
+
+async def test_a_pause_of_the_process_is_no_stall(tmp_path, world):
+    disks, _, _, _ = watched(tmp_path)
+    world.sleep(100)
+    await asyncio.sleep(5)
+    assert not disks.has_stall

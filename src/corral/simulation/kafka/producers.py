@@ -189,6 +189,9 @@ class TransactionalProducer(Producer):
     Every second life of the program speaks the second protocol of transactions (KIP-890).
     """
 
+    leaves_open = False
+    """Whether the program stands still before it ends its next transaction."""
+
     @property
     def _is_second_protocol(self) -> bool:
         return self.life % 2 == 0
@@ -230,6 +233,8 @@ class TransactionalProducer(Producer):
             # Apache's client ends the transaction, too, although its records may still be on their way.
             await self._finish(transaction, commits=False)
             raise
+        if self.leaves_open:
+            await asyncio.Event().wait()
         if self.chance.random() < 0.3:
             await self.rest()
         return await self._finish(transaction, commits=commits)

@@ -368,13 +368,14 @@ def simulate(
     show: Callable[[str], object] | None = None,
     with_logs: bool = False,
     stage: Callable[[Simulation], object] | None = None,
+    kind: type[Simulation] = Simulation,
 ) -> Verdict:
     """Run one simulation. ``show`` gets each line of the trace at once, ``with_logs`` with what the servers log.
 
-    ``stage`` gets the simulation before it runs, to plan faults of its own.
+    ``stage`` gets the simulation before it runs, to plan faults of its own. A ``kind`` can add checks, too.
     """
     with tempfile.TemporaryDirectory(prefix="corral-simulation-") as directory:
-        simulation = Simulation(seed, scenario or Scenario(), Path(directory), show)
+        simulation = kind(seed, scenario or Scenario(), Path(directory), show)
         if stage is not None:
             stage(simulation)
         with watched_logs(simulation.trace, [("corral.kafka", simulation.warnings)], shown=with_logs):

@@ -191,6 +191,7 @@ class Computer(ABC, Generic[P]):
         self.disk = Disk(directory / "attic", chance, self._die_within)
         self.sync_delay_s = SYNC_DELAY_S
         """How long the disk takes for half of a job, on average."""
+        self._hangs_until_s = 0.0
         self.is_paused = False
         self.is_stopping = False
         """Whether the program was asked to stop and still runs."""
@@ -240,7 +241,13 @@ class Computer(ABC, Generic[P]):
 
     def draw_disk_delay(self) -> float:
         """How long the disk takes for half of a job now."""
-        return self._chance.expovariate(1 / self.sync_delay_s)
+        hang_s = max(self._hangs_until_s - self.host.network.timeline.now, 0)
+        return hang_s + self._chance.expovariate(1 / self.sync_delay_s)
+
+    def hang_disk(self, seconds: float) -> None:
+        """Let no job for the disk that begins from now on finish for some time. The page cache still takes writes."""
+        self.trace.tell(self.host.name, f"its disk hangs for {seconds:g} s")
+        self._hangs_until_s = self.host.network.timeline.now + seconds
 
     def start(self) -> None:
         """Switch power and program on, unless the program runs or the computer is out of service."""

@@ -8,7 +8,7 @@ recognised, and one that comes out of order is refused. An open transaction is r
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from corral.kafka.log.errors import AppendError
@@ -113,9 +113,10 @@ class Producers:
     def get(self, producer_id: int) -> Producer | None:
         return self._by_id.get(producer_id)
 
-    def with_open_transactions(self) -> list[tuple[int, Producer, int]]:
-        """Id, state and the transaction's first offset of each producer that has one open, oldest first."""
-        return [(producer_id, self._by_id[producer_id], start) for producer_id, start in self._open.items()]
+    @property
+    def open_starts(self) -> Mapping[int, int]:
+        """The first offset of each open transaction, by producer id."""
+        return self._open
 
     @property
     def first_unstable_offset(self) -> int | None:

@@ -14,6 +14,8 @@ from corral.kafka.transactions.hanging import OpenTransaction
 from corral.system.backoff import Backoff
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from corral.kafka.log.producer_state.producers import Producers
     from corral.kafka.protocol.messages.transactions import WritableTxnMarker
     from corral.kafka.protocol.partitions import PartitionKey
@@ -67,7 +69,8 @@ def open_transactions(key: PartitionKey, producers: Producers) -> list[OpenTrans
     """All open transactions of a partition."""
     return [
         OpenTransaction(key, producer_id, producer.epoch, start_offset)
-        for producer_id, producer, start_offset in producers.with_open_transactions()
+        for producer_id, start_offset in producers.open_starts.items()
+        if (producer := producers.get(producer_id)) is not None
     ]
 
 
@@ -92,6 +95,15 @@ class SuspectTransactions:
     def undecided(self) -> list[Suspect]:
         """The transactions that an operator has to end."""
         return [suspect for suspect in self.by_producer.values() if suspect.problem and suspect.is_open]
+
+    def has_open(self, keys: Iterable[PartitionKey], producer_id: int) -> bool:
+        """Whether a producer has an open transaction in any of some partitions, which this broker has."""
+        topics = self._replicas.topics
+        # Each transaction passes here, and a generator would take twice as long.
+        for topic, index in keys:  # noqa: SIM110
+            if producer_id in topics[topic][index].log.producers.open_starts:
+                return True
+        return False
 
     def has_older(self, key: PartitionKey, producer: tuple[int, int]) -> bool:
         """Whether a partition has an open transaction from an earlier epoch of a producer."""

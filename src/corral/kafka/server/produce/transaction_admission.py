@@ -110,9 +110,8 @@ class TransactionAdmission:
         """For C: admit the batches of a Produce request if that needs no other broker. Else :meth:`admit` decides."""
         if self._coordinator(transactional_id) != self._node_id:
             return False
-        for partition in partitions:
-            if self.suspects.has_older(partition, producer):
-                return False
+        if self.suspects.has_open(partitions, producer[0]):
+            return False
         transactions = self._transactions
         if version < ADDS_PARTITIONS:
             return transactions.has_partitions(transactional_id, producer, partitions)

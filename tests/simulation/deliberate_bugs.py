@@ -51,7 +51,7 @@ from corral.zookeeper.storage.txnlog.ending import Ending, EndKind, examine_endi
 from corral.zookeeper.tree.datatree import DataTree
 from corral.zookeeper.tree.pending import PendingStates
 from corral.zookeeper.tree.prepare import Preparer
-from tests.simulation import connection_bugs
+from tests.simulation import connection_bugs, content_bugs
 
 Patch = pytest.MonkeyPatch
 
@@ -71,6 +71,8 @@ class Bug:
     pause_s: float = 0.1
     observers: int = 0
     settings: tuple[tuple[str, str], ...] = ()
+    interventions: tuple[str, ...] = ()
+    nodes_per_piece: int = 250
     seed: int = 0
     """One that found a rare bug. It is tried first, because the others before it take long."""
 
@@ -90,6 +92,8 @@ class Bug:
             kinds=self.kinds,
             pause_s=self.pause_s,
             settings=dict(self.settings),
+            interventions=self.interventions,
+            nodes_per_piece=self.nodes_per_piece,
         )
 
     @property
@@ -570,6 +574,34 @@ _busy = partial(Bug, within=60, seconds=3.0, pause_s=0.02)
 _calm = partial(Bug, within=60, seconds=5.0, pause_s=0.3)
 
 BUGS = (
+    Bug(
+        content_bugs.equal_zxids_are_taken_for_equal_transactions,
+        ("kill",),
+        30,
+        Invariant.SAME_TREE,
+        seconds=8,
+        interventions=("run standalone",),
+        settings=(("snapshotSizeFactor", "50"),),
+        seed=3,
+    ),
+    Bug(
+        content_bugs.snapshots_show_later_changes,
+        ("clock",),
+        5,
+        Invariant.BACKUP,
+        seconds=4,
+        pause_s=0.03,
+        nodes_per_piece=1,
+    ),
+    Bug(content_bugs.fingerprints_depend_on_the_member, ("kill",), 5, Invariant.GUARD, seconds=8),
+    Bug(
+        content_bugs.a_repair_keeps_the_old_acls,
+        ("clock",),
+        5,
+        Invariant.REPAIR,
+        seconds=8,
+        interventions=("corrupt a tree",),
+    ),
     _calm(connection_bugs.lease_counts_from_the_election, ("partition",), finds=Invariant.LEASE, seed=8),
     _calm(connection_bugs.leader_confirms_its_own_lease, ("isolate the leader",), finds=Invariant.LEASE),
     _calm(

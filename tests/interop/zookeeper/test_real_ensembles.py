@@ -3,12 +3,15 @@
 Whatever happens, what was acknowledged is there at every member, no lock ever has two holders, and while a majority is
 well, others go on writing. ``ENSEMBLE_MINUTES`` makes each test of faults go on with faults drawn at random until
 they have lasted so long; ``ENSEMBLE_SEED`` draws the same ones again. `make endure MINUTES=5` does so.
+``ENSEMBLE_OUTAGES`` is the least number of outages in the test with an operator.
 """
 
 from __future__ import annotations
 
 import asyncio
+import json
 import os
+import shutil
 import signal
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -19,19 +22,25 @@ from random import Random, SystemRandom
 from typing import Final, NamedTuple
 
 import pytest
+from click.testing import CliRunner
 
 import corral
+import corral.sync
+from corral.cli.main import corral as cli
 from corral.client import Client, Stat
+from corral.zookeeper.storage.files import list_snapshots
 from tests.support.interop.disks import skip_without_small_disks
 from tests.support.interop.journal import COUNTER, Journal
 from tests.support.interop.load import LOCKS, WORK, Load
 from tests.support.interop.networks import HERE, Loopback, Namespaces, namespaces
 from tests.support.interop.peers import Apache38Server, ApacheServer, CorralServer, Server
 from tests.support.interop.real_ensemble import SETTINGS, RealEnsemble
+from tests.support.ports import free_port
 from tests.support.waiting import LIMIT_S, wait_until
 
 SECONDS: Final = 60 * float(os.environ.get("ENSEMBLE_MINUTES", "0"))
 SEED: Final = int(os.environ.get("ENSEMBLE_SEED", SystemRandom().randrange(1_000_000)))
+OUTAGES: Final = int(os.environ.get("ENSEMBLE_OUTAGES", "0"))
 SESSION_S: Final = 4.0
 MIGRATION_SESSION_S: Final = 30.0
 """Longer than any of these servers takes to start on a busy machine."""
@@ -44,7 +53,7 @@ WRITES: Final = 50
 """That must be acknowledged during a fault, and after it."""
 BATCH: Final = 200
 
-pytestmark = pytest.mark.timeout(2 * SECONDS + 300)
+pytestmark = pytest.mark.timeout(2 * SECONDS + 60 * OUTAGES + 300)
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -226,14 +235,113 @@ def full_disks(at: Disturbed) -> None:
     full(at, at.them.sids)
 
 
+# An operator's steps. None of them gives up an acknowledged write: a leader's log has all of those.
+
+
+def run_corral(*arguments: object) -> None:
+    result = CliRunner().invoke(cli, [str(each) for each in arguments])
+    assert result.exit_code == 0, result.output
+
+
+def database_of(at: Disturbed, sid: int) -> Path:
+    return at.them.members[sid].data_dir / "version-2"
+
+
+def outage(at: Disturbed) -> tuple[int, list[int]]:
+    """Kill all members. Returns the leader, and the others in any order."""
+    leader = at.them.leader()
+    at.them.kill(*at.them.sids)
+    others = at.them.followers(leader)
+    return leader, at.random.sample(others, len(others))
+
+
+def outage_with_a_spoiled_file(at: Disturbed) -> None:
+    """Any file of any one member is removed or emptied."""
+    outage(at)
+    path = at.random.choice(sorted(database_of(at, at.random.choice(at.them.sids)).iterdir()))
+    if at.random.random() < 0.5:
+        path.unlink()
+    else:
+        path.write_bytes(b"")
+    at.them.start(*at.random.sample(at.them.sids, len(at.them.sids)))
+
+
+def old_copy_of_a_file(at: Disturbed) -> None:
+    follower = at.a_follower(at.them.leader())
+    at.them.kill(follower)
+    path = at.random.choice(sorted(database_of(at, follower).iterdir()))
+    old = path.read_bytes()
+    at.them.start(follower)
+    at.them.wait_until_all_serve()
+    at.writes_go_on()
+    at.them.kill(follower)
+    path.write_bytes(old)
+    at.them.start(follower)
+
+
+def accepted_loss(at: Disturbed) -> None:
+    """One disk comes back empty, and one member stays away."""
+    leader, (emptied, away, *rest) = outage(at)
+    shutil.rmtree(database_of(at, emptied))
+    at.them.start(leader, emptied, *rest)
+    wait_until((database_of(at, emptied) / "incomplete").exists, "the empty member knows that it has lost data")
+    run_corral("ensemble", "accept-loss", at.them.members[emptied].data_dir)
+    at.writes_go_on()
+    at.them.start(away)
+
+
+def reunite(at: Disturbed, survivor: int, others: Sequence[int]) -> None:
+    """The others alone would be a majority, so the last one starts after the election."""
+    at.them.start(survivor, *others[1:])
+    at.them.leader()
+    at.them.start(others[0])
+
+
+def leader_runs_standalone(at: Disturbed) -> None:
+    leader, others = outage(at)
+    with at.them.alone(leader):
+        at.writes_go_on()
+    reunite(at, leader, others)
+
+
+def follower_runs_standalone_beside_the_others(at: Disturbed) -> None:
+    follower = at.a_follower(at.them.leader())
+    at.them.kill(follower)
+    with at.them.alone(follower, port=free_port()) as server, corral.sync.connect(server.address) as zk:
+        zk.create("/given-up-", sequential=True)
+    at.them.start(follower)
+
+
+def leader_continues_alone(at: Disturbed) -> None:
+    leader, others = outage(at)
+    configuration = at.them.members[leader].config_path
+    run_corral("ensemble", "continue-alone", configuration)
+    with at.them.alone(leader, dict(line.split("=", 1) for line in configuration.read_text().splitlines())):
+        at.writes_go_on()
+    reunite(at, leader, others)
+
+
+def restored_snapshot(at: Disturbed) -> None:
+    leader, _ = outage(at)
+    # A start writes a snapshot with all that the log has.
+    with at.them.alone(leader, port=free_port()):
+        newest = list_snapshots(database_of(at, leader))[-1].path
+        backup = shutil.copy(newest, at.them.members[leader].config_path.with_name("backup"))
+    for sid, member in at.them.members.items():
+        run_corral("initialize", member.config_path, "--myid", sid, "--force", "--snapshot", backup)
+    at.them.start(*at.them.sids)
+
+
 Fault = Callable[[Disturbed], None]
 
 
-def disturb(at: Disturbed, faults: Sequence[Fault]) -> None:
-    """One fault after the other; prints how long nobody could write."""
+def disturb(at: Disturbed, faults: Sequence[Fault], count: int = 0, check: Fault = lambda _: None) -> None:
+    """One fault after the other, at least ``count``, with ``check`` after each; prints how long nobody could write."""
     until = time.monotonic() + SECONDS
 
     def drawn() -> Iterator[Fault]:
+        for _ in range(count - len(faults)):
+            yield at.random.choice(faults)
         while time.monotonic() < until:
             yield at.random.choice(faults)
 
@@ -251,6 +359,7 @@ def disturb(at: Disturbed, faults: Sequence[Fault]) -> None:
             f"longest gap {gap_s:.2f} s"
         )
         assert journal.wrong == [], f"seed {SEED}"
+        check(at)
 
 
 # What must be so at the end
@@ -313,11 +422,20 @@ def end_and_check(them: RealEnsemble, load: Load) -> None:
     )
 
 
-def run(them: RealEnsemble, faults: Sequence[Fault]) -> None:
+def verify(at: Disturbed) -> None:
+    """Under load, every member has proved that it has the leader's tree."""
+
+    def is_proven(member: Server) -> bool:
+        return json.loads(member.four_letter_word("quor")).get("content") == "proven"
+
+    wait_until(lambda: all(map(is_proven, at.them.members.values())), "all members are proven")
+
+
+def run(them: RealEnsemble, faults: Sequence[Fault], count: int = 0, check: Fault = lambda _: None) -> None:
     with Load(them.address, SESSION_S) as load:
         at = Disturbed(them, load, Random(SEED))
         at.writes_go_on()
-        disturb(at, faults)
+        disturb(at, faults, count, check)
         end_and_check(them, load)
 
 
@@ -331,6 +449,15 @@ def test_crashes_and_pauses(tmp_path: Path, size: int) -> None:
     faults += [pause_follower, kill_follower, pause_all] if size == 3 else [kill_minority, pause_minority]
     with RealEnsemble(tmp_path, Loopback(size), settings=IMPATIENT) as them:
         run(them, faults)
+
+
+@pytest.mark.soak  # CI takes these steps in simulations, and in test_proofs.py.
+@pytest.mark.short_timeouts
+def test_outages_with_an_operator(tmp_path: Path) -> None:
+    faults = [kill_all, kill_leader, outage_with_a_spoiled_file, old_copy_of_a_file, accepted_loss, restored_snapshot]
+    faults += [leader_runs_standalone, follower_runs_standalone_beside_the_others, leader_continues_alone]
+    with RealEnsemble(tmp_path, Loopback(3), settings=IMPATIENT) as them:
+        run(them, faults, OUTAGES, verify)
 
 
 @pytest.mark.soak  # CI cuts links in simulations, and in the tests of corral.testing.Ensemble.

@@ -72,6 +72,12 @@ class RealEnsemble:
         assert not self.members[sid].running
         self.members[sid] = self._member(sid, kind)
 
+    def alone(self, sid: int, settings: Mapping[str, str | int] | None = None, port: int | None = None) -> Server:
+        """A server on the directory of a member that does not run; by default without any server line."""
+        member = self.members[sid]
+        standalone = {key: value for key, value in self._settings.items() if not key.startswith("server.")}
+        return type(member)(member.data_dir, settings or standalone, port=port or member.port, host=member.host)
+
     @property
     def address(self) -> str:
         """Of all members, for any client."""

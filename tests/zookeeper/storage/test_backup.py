@@ -116,3 +116,13 @@ def test_a_server_refuses_a_fuzzy_snapshot_that_was_copied_into_its_directory(tm
     follow(str(refusal.value), "initialize", snapshot, tmp_path / "zoo.cfg", add="--yes")
     with Server(data_dir=tmp_path / "data"):
         pass
+
+
+def test_a_snapshot_of_damaged_memory_is_no_backup_and_counts_as_a_mismatch(tmp_path: Path) -> None:
+    grower = Grower()
+    grower.create(b"/a", b"right")
+    node = grower.tree.nodes[b"/a"]
+    node.body = node.body.replace(b"right", b"wrong")
+    snapshot = write_snapshot(tmp_path, SnapshotEncoder(grower.tree, digests=True, last_zxid_section=True))
+    assert read_backup(snapshot, EXTENDED).is_consistent is False
+    assert recover(tmp_path, tmp_path, EXTENDED).digest_mismatches == 1

@@ -43,6 +43,13 @@ groups:
         annotations:
           summary: "The znodes of {{ $labels.instance }} differ from those of other members."
           runbook_url: docs/operations/alerts.md#corralmemberdiffers
+      - alert: CorralDigestMismatch
+        expr: digest_mismatches_count{job=~"corral.*"} > 0 unless on (instance) corral_quorum_member_proven == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The znodes of {{ $labels.instance }} do not match their digest."
+          runbook_url: docs/operations/alerts.md#corraldigestmismatch
       - alert: CorralVoterDataSetAside
         expr: corral_voter_set_aside{job=~"corral.*", kind!="tail"} > 0
         labels: {severity: warning}

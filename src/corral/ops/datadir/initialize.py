@@ -16,7 +16,7 @@ from corral.system.disk.lock import DirectoryLock
 from corral.system.errors import StorageError
 from corral.system.settings.sources import entries_of_file
 from corral.zookeeper.storage.backup import read_backup
-from corral.zookeeper.storage.epochs import far_ahead, write_lineage
+from corral.zookeeper.storage.epochs import EPOCH_JUMP, EPOCH_MAX, far_ahead, reached_epoch, write_lineage
 from corral.zookeeper.storage.files import INITIALIZE, VERSION_DIRECTORY
 from corral.zookeeper.storage.lineage import EpochStart, Lineage
 from corral.zookeeper.storage.snapshot import SnapshotEncoder
@@ -52,6 +52,9 @@ def initialize_directories(
         for database in existing:
             # A server that runs would go on, and lose everything that it has acknowledged.
             DirectoryLock(database).close()
+        reached = (
+            reached_epoch(data_directory / VERSION_DIRECTORY, log_directory / VERSION_DIRECTORY) if snapshot else 0
+        )
         for database in existing:
             reporter.error(f"Deleting {database}, because of --force.")
             shutil.rmtree(database)
@@ -63,7 +66,7 @@ def initialize_directories(
             (log_directory / INITIALIZE).touch()
         else:
             zxid = tree.last_zxid
-            write_seed(data_directory / VERSION_DIRECTORY, tree)
+            write_seed(data_directory / VERSION_DIRECTORY, tree, reached)
             reporter.info(f"The data are those of zxid {zxid:#x}: {len(tree.nodes)} znodes.")
     except (OSError, StorageError) as error:
         raise OpsError(str(error)) from error
@@ -90,17 +93,19 @@ def _read_seed(reporter: Reporter, snapshot: Path, configuration: Path, *, accep
     return backup.tree
 
 
-def write_seed(database: Path, tree: DataTree, filesystem: FileSystem = REAL) -> None:
+def write_seed(database: Path, tree: DataTree, reached: int = 0, filesystem: FileSystem = REAL) -> None:
     """Write a restored tree into an empty ``version-2`` directory, in an epoch far ahead. Raises StorageError.
 
     Otherwise clients that have seen later zxids would be refused, and a member with the old data would undo the
-    restore. The files depend only on the tree, so all members get the same ones.
+    restore. ``reached`` is the epoch of the data that it replaces.
     """
     zxid = tree.last_zxid
     if CONFIG in tree.nodes:
         # The new ensemble has other members, or other addresses.
         tree.apply(OpCode.SET_DATA, 0, 0, 0, SetDataTxn(CONFIG, b"", -1).to_bytes())
-    epoch = far_ahead(zxid >> 32)
+    # Whole jumps, so that members whose old epochs differ by a few get the same one.
+    jumps = max(0, reached - (zxid >> 32) + EPOCH_JUMP // 2) // EPOCH_JUMP
+    epoch = far_ahead(min((zxid >> 32) + jumps * EPOCH_JUMP, EPOCH_MAX))
     write_lineage(database, Lineage((EpochStart(epoch, tree.digest, 0, zxid),)), filesystem)
     # The counter stays, so that the newer of two snapshots wins an election.
     tree.last_zxid = epoch << 32 | zxid & 0xFFFFFFFF

@@ -9,16 +9,15 @@ from typing import TYPE_CHECKING
 from corral.ops.errors import OpsError
 from corral.system.disk.filesystem import REAL, FileSystem, remove_if_present, replace_file
 from corral.system.disk.lock import DirectoryLock
-from corral.system.errors import DiskError, StorageError
+from corral.system.errors import StorageError
 from corral.system.settings.errors import ConfigError
 from corral.zookeeper.quorum.ensemble import ensemble_of
 from corral.zookeeper.server.config import load
 from corral.zookeeper.server.config.rewriting import proposed_file, with_only_member
-from corral.zookeeper.storage.epochs import far_ahead, read_epoch
+from corral.zookeeper.storage.epochs import far_ahead, reached_epoch
 from corral.zookeeper.storage.files import (
     ACCEPT_LOSS,
     ACCEPTED_EPOCH,
-    CURRENT_EPOCH,
     MEMBERS,
     VERSION_DIRECTORY,
     list_logs,
@@ -60,16 +59,7 @@ def prepare_survivor(snapshots: Path, logs: Path, filesystem: FileSystem = REAL)
 
     The member adds that epoch to its lineage when it leads it.
     """
-    reached = [each.zxid >> 32 for files in (list_snapshots(snapshots), list_logs(logs)) for each in files]
-    for name in (ACCEPTED_EPOCH, CURRENT_EPOCH):
-        try:
-            reached.append(read_epoch(snapshots / name) or 0)
-        except DiskError:
-            raise
-        except StorageError:
-            # The member sets the damaged file right when it starts.
-            continue
-    epoch = far_ahead(max(reached, default=0))
+    epoch = far_ahead(reached_epoch(snapshots, logs))
     filesystem.make_directory(snapshots)
     remove_if_present(snapshots / MEMBERS, filesystem)
     # No other voter can replace a damaged file any more.

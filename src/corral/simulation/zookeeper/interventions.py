@@ -13,6 +13,7 @@ from corral.ops.datadir.survivor import prepare_survivor
 from corral.simulation.world.disk import Damage, Fate
 from corral.simulation.world.faults import LONGEST_S
 from corral.zookeeper.quorum.ensemble import Ensemble
+from corral.zookeeper.storage.epochs import reached_epoch
 from corral.zookeeper.storage.files import (
     ACCEPTED_EPOCH,
     CURRENT_EPOCH,
@@ -33,7 +34,7 @@ if TYPE_CHECKING:
     from corral.simulation.zookeeper.losses import Losses
     from corral.simulation.zookeeper.member import Member
 
-HARMLESS: Final = ("change a file", "accept a loss", "hang a disk", "hang all disks")
+WITH_HISTORY_KEPT: Final = ("change a file", "accept a loss", "hang a disk", "hang all disks")
 """The interventions after which the history may survive, so that all invariants are still checked."""
 WITH_FIXED_MEMBERS: Final = ("corrupt a tree", "run standalone", "continue alone", "restore a backup")
 """Those that need an ensemble whose members no administrator changes."""
@@ -41,6 +42,7 @@ CORRUPTED: Final = QUOTA
 """The znode whose ACL is corrupted. No client uses it, and no digest covers it."""
 _MEAN_PAUSE_S: Final = 2.0
 _DETOUR_MAX_S: Final = 3.0
+_LAG_MAX_S: Final = 0.5
 _CHECKED_FILES: Final = ("log.", "snapshot.", ACCEPTED_EPOCH, CURRENT_EPOCH, LINEAGE)
 
 
@@ -58,7 +60,7 @@ class Interventions:
         losses: Losses,
         backups: Backups,
         fork: Callable[[str], None],
-        is_calm: Callable[[], bool],
+        is_in_outage: Callable[[], bool],
     ) -> None:
         self._timeline = timeline
         self._members = members
@@ -68,7 +70,7 @@ class Interventions:
         self._losses = losses
         self._backups = backups
         self._fork = fork
-        self._is_calm = is_calm
+        self._is_in_outage = is_in_outage
         self._ensemble = members[0].ensemble
         self._is_over = False
         self._alone: Member | None = None
@@ -104,7 +106,7 @@ class Interventions:
         if self._is_over:
             return
         kind = self._chance.choice(self._kinds)
-        if not self._is_calm() and not self.is_detour and self._steps[kind]():
+        if not self._is_in_outage() and not self.is_detour and self._steps[kind]():
             self._trace.counts[f"operator: {kind}"] += 1
         self.start()
 
@@ -167,8 +169,17 @@ class Interventions:
         self._tell(f"starts {member.host.name} standalone")
         self._fork("a standalone detour")
         member.kill()
-        member.is_standalone = True
-        self._begin_detour(member, stops_others=self._chance.random() < 0.7)
+        self._alone, member.is_out_of_service = member, True
+
+        def start() -> None:
+            member.is_out_of_service = False
+            if not self._is_over:
+                member.is_standalone = True
+                self._begin_detour(member, stops_others=self._chance.random() < 0.7)
+            member.start()
+
+        # The others get writes that it lacks.
+        self._timeline.after(self._chance.uniform(0, _LAG_MAX_S), start)
         return True
 
     def _continue_alone(self) -> bool:
@@ -215,9 +226,10 @@ class Interventions:
         for member in self._members:
             member.kill()
             if member is not forgotten:
+                reached = reached_epoch(member.snapshots, member.logs)
                 member.suffer(Fate.EMPTY)
                 member.snapshots.mkdir()
-                write_seed(member.snapshots, self._backups.load_latest())
+                write_seed(member.snapshots, self._backups.load_latest(), reached)
         return True
 
 

@@ -210,7 +210,7 @@ class Simulation(World):
             losses=self.losses,
             backups=Backups(self.timeline, self.members, self.ledger, self._is_history_known, self.broke),
             fork=self._fork,
-            is_calm=lambda: self.nemesis.is_in_outage,
+            is_in_outage=lambda: self.nemesis.is_in_outage,
         )
         Contents(self.timeline, self.members, self._may_differ, self.broke)
         chance = self.chance("faults")

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Final, TypedDict, Unpack
 
 from corral.simulation.zookeeper.administrator import VOTERS_MIN
-from corral.simulation.zookeeper.interventions import HARMLESS, WITH_FIXED_MEMBERS
+from corral.simulation.zookeeper.interventions import WITH_FIXED_MEMBERS, WITH_HISTORY_KEPT
 from corral.simulation.zookeeper.run import Scenario
 
 SECONDS: Final = 15.0
@@ -45,7 +45,7 @@ def draw_scenario(seed: int, **given: Unpack[Given]) -> Scenario:
     reconfigures = chance.random() < 0.3 and scenario.faults and len(scenario.members) > VOTERS_MIN
     has_log_disks, has_outage = chance.random() < 0.4, chance.random() < 0.7
     # Some interventions end the common history, and with it most checks. So most seeds have none of those.
-    possible: tuple[str, ...] = () if chance.random() < 0.4 else HARMLESS
+    possible: tuple[str, ...] = () if chance.random() < 0.4 else WITH_HISTORY_KEPT
     if not reconfigures and chance.random() < 0.5:
         possible += WITH_FIXED_MEMBERS
     return replace(

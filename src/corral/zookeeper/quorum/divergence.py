@@ -37,6 +37,7 @@ class Divergence:
         own = history.lineage
         self._last = self._kept = own.last_transaction(history.last_zxid)
         self._has_other_transactions = False
+        self._is_same_backup = leaders is not None and leaders.has_restored(own, history.last_zxid)
         self.has_forked = False
         """Whether equal zxids may mean different things, so that only the leader's whole tree helps."""
         if leaders is not None:
@@ -60,6 +61,8 @@ class Divergence:
 
     def set_aside(self, zxid: int) -> None:
         """Call this before a TRUNC or SNAP to ``zxid``. Raises StorageError."""
+        if self._is_same_backup:
+            return
         kept = min(zxid, self._kept)
         if self._has_other_transactions:
             self._set_tree_aside()

@@ -11,7 +11,16 @@ from typing import TYPE_CHECKING, Final
 
 from corral.system.disk.filesystem import replace_file
 from corral.system.errors import DiskError, StorageError
-from corral.zookeeper.storage.files import ACCEPTED_EPOCH, ALONE, CURRENT_EPOCH, LINEAGE, read_number, write_number
+from corral.zookeeper.storage.files import (
+    ACCEPTED_EPOCH,
+    ALONE,
+    CURRENT_EPOCH,
+    LINEAGE,
+    list_logs,
+    list_snapshots,
+    read_number,
+    write_number,
+)
 from corral.zookeeper.storage.lineage import EpochStart, Lineage
 
 if TYPE_CHECKING:
@@ -51,6 +60,19 @@ def read_lineage(directory: Path) -> Lineage:
 def write_lineage(directory: Path, lineage: Lineage, filesystem: FileSystem) -> None:
     """Replace the lineage in a ``version-2`` directory."""
     replace_file(directory / LINEAGE, lineage.encode(), filesystem)
+
+
+def reached_epoch(snapshots: Path, logs: Path) -> int:
+    """The highest epoch in the ``version-2`` directories of a stopped server. A damaged epoch file is skipped."""
+    reached = [each.zxid >> 32 for files in (list_snapshots(snapshots), list_logs(logs)) for each in files]
+    for name in (ACCEPTED_EPOCH, CURRENT_EPOCH):
+        try:
+            reached.append(read_epoch(snapshots / name) or 0)
+        except DiskError:
+            raise
+        except StorageError:
+            continue
+    return max(reached, default=0)
 
 
 def far_ahead(epoch: int) -> int:

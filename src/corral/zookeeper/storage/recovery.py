@@ -111,6 +111,15 @@ def recover(
             "the tree's digest after zxid %#x is %d, but the log says %d: the server that wrote it had another tree",
             *(last[0], tree.digest, logged_digest),
         )
+    if (
+        digests
+        and not count
+        and trailer.has_digest
+        and trailer.digest_zxid == tree.last_zxid
+        and trailer.digest != tree.digest
+    ):
+        mismatches += 1
+        log.warning("the snapshot's znodes do not match its digest: they were damaged before it was written")
     is_fuzzy = digests and tree.last_zxid < trailer.end_zxid and trailer.confirms(tree) is False
     _end_orphans(tree)
     load_ms, replay_ms = (loaded - started) * 1000, (time.perf_counter() - loaded) * 1000

@@ -232,7 +232,8 @@ async def test_a_member_without_proofs_joins_and_is_called_unproven(tmp_path: Pa
         assert repairs(tmp_path) == [0, 0, 0]
 
 
-async def test_a_restore_wins_against_a_member_that_has_kept_its_data(tmp_path: Path) -> None:
+@pytest.mark.parametrize("reached", [1, EPOCH_JUMP + 5], ids=["first restore", "one member was restored before"])
+async def test_a_restore_wins_against_a_member_that_has_kept_its_data(tmp_path: Path, reached: int) -> None:
     async with members(tmp_path) as them:
         await leave_1_behind(them)
         await them.start(1)
@@ -241,9 +242,11 @@ async def test_a_restore_wins_against_a_member_that_has_kept_its_data(tmp_path: 
         for sid in "12":
             shutil.rmtree(tmp_path / sid)
             (tmp_path / sid / "version-2").mkdir(parents=True)
-            write_seed(tmp_path / sid / "version-2", read_backup(Path(backup), EXTENDED).tree)
+            tree = read_backup(Path(backup), EXTENDED).tree
+            write_seed(tmp_path / sid / "version-2", tree, reached if sid == "1" else 0)
         await them.start(1, 2, 3)
         assert {b"/app", b"/ensemble"} & await proven(them) == {b"/app"}
+        assert them.peers[2].history.current_epoch > reached + EPOCH_JUMP // 2
     assert [b"/ensemble" in set_aside(tmp_path, 3), set_aside(tmp_path, 1), set_aside(tmp_path, 2)] == [True, b"", b""]
 
 

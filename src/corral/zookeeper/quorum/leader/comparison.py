@@ -66,7 +66,7 @@ class Comparison:
         proven = {self._me, *(sid for sid, content in known.items() if content is Content.PROVEN)}
         if self._is_outvoted:
             known[self._me] = Content.DIFFERS
-        elif is_quorum(self._ensembles(), proven):
+        elif len(proven) > 1 and is_quorum(self._ensembles(), proven):
             known[self._me] = Content.PROVEN
         elif known.keys() - proven:
             known[self._me] = Content.UNPROVEN

@@ -634,7 +634,7 @@ BUGS = (
         settings=(("forceSnapshotSync", "true"),),
         seed=1,
     ),
-    Bug(empty_voter_votes, ("outage",), 300, Invariant.PRIMARY_INTEGRITY, seconds=2.0, clients=1, seed=47),
+    Bug(empty_voter_votes, ("outage",), 300, Invariant.PRIMARY_INTEGRITY, seconds=2.0, clients=1, seed=37),
     Bug(acknowledged_before_fsync, (*POWER, "slow disk"), 5, Invariant.DURABLE_ACK, pause_s=0.03),
     Bug(log_never_synced, POWER, 5, Invariant.DURABLE_ACK),
     Bug(page_cache_believed, ("failing disk",), 5, Invariant.PROCESS_CONSISTENCY, pause_s=0.03),
@@ -651,7 +651,8 @@ BUGS = (
         40,
         Invariant.MESSAGE_LEGAL,
         servers=5,
-        seed=11,
+        settings=NOT_KEPT,
+        seed=6,
     ),
     Bug(first_that_a_learner_lacks_is_left_out, ("kill",), 10, Invariant.PROPOSAL_CONSISTENT, pause_s=0.03),
     Bug(

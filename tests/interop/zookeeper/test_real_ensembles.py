@@ -423,12 +423,13 @@ def end_and_check(them: RealEnsemble, load: Load) -> None:
 
 
 def verify(at: Disturbed) -> None:
-    """Under load, every member has proved that it has the leader's tree."""
+    """Under load, the members have proved to each other that they have the same tree, and a reader finds that too."""
 
     def is_proven(member: Server) -> bool:
         return json.loads(member.four_letter_word("quor")).get("content") == "proven"
 
     wait_until(lambda: all(map(is_proven, at.them.members.values())), "all members are proven")
+    run_corral("cluster", "verify", "--zookeeper", at.them.address)
 
 
 def run(them: RealEnsemble, faults: Sequence[Fault], count: int = 0, check: Fault = lambda _: None) -> None:

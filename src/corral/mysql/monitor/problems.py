@@ -71,7 +71,7 @@ def find_problems(task: Task, limits: Limits, now_ms: int) -> Iterator[Problem]:
     elif state is State.RETRYING:
         if now_ms - report.since_ms > limits.retrying_s * 1000:
             yield Problem(task.name, "retrying", f"does not get on: {report.reason}")
-    elif state in _WORKING and silent_s > limits.silent_s:
+    elif state in _WORKING and report.at_ms and silent_s > limits.silent_s:
         yield Problem(task.name, "silent", f"has reported nothing for {silent_s:.0f} s")
     elif state is not State.NO_WORKER and report.lag_s is not None and report.lag_s > limits.lag_s:
         yield Problem(task.name, "lag", f"is {report.lag_s:.0f} s behind its source")

@@ -35,6 +35,14 @@ class CollisionError(ReplicationError):
         self.statement = statement
 
 
+class RefusedChangeError(ReplicationError):
+    """The target has refused a schema change, with this error number."""
+
+    def __init__(self, code: int, reason: str, statement: str) -> None:
+        super().__init__(f"the target refuses a schema change: {reason}: {statement}")
+        self.code = code
+
+
 class PurgedError(ReplicationError):
     """The source has deleted a part of its log that was not copied yet."""
 

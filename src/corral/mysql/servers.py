@@ -20,6 +20,7 @@ from corral.system.tls.key_stores import StoreFile
 
 if TYPE_CHECKING:
     import ssl
+    from collections.abc import Callable
 
     from pymysql.connections import Connection
 
@@ -175,6 +176,12 @@ def identify(connection: Connection[Any]) -> Server:
     is_mariadb = "mariadb" in version.lower()
     identity = "SELECT @@server_id" if is_mariadb else "SELECT @@server_uuid"
     return Server(version, is_mariadb, query(connection, identity)[0][0].decode())
+
+
+def current_user(run: Callable[[str], Any]) -> str:
+    """The user that a server has recognised, as GRANT wants it. ``run`` gives the rows of a statement."""
+    name, _, host = run("SELECT CURRENT_USER()")[0][0].decode().rpartition("@")
+    return f"'{name}'@'{host}'"
 
 
 def quoted(*names: str) -> str:

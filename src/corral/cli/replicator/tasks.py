@@ -308,7 +308,10 @@ def set_acl_command(entries: tuple[str, ...], zookeeper: Service, key_file: Path
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @service_options
 def delete(name: str, yes: bool, zookeeper: Service, key_file: Path) -> None:
-    """Stop a task and forget it. The copied data stays."""
+    """Stop a task and forget it. The copied data stays.
+
+    So does its checkpoint at the target. A new task with this name continues there, and checks that the target fits.
+    """
     if not yes:
         click.confirm(f"Delete the task {name}?", abort=True)
     _with_registry(zookeeper, lambda registry: registry.delete(name))

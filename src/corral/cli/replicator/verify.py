@@ -33,6 +33,7 @@ comparison_options = option_group(
         "--patience", type=float, default=10, show_default=True, help="Seconds that a change may be on the way."
     ),
     click.option("--repair", is_flag=True, help="Give rows that differ the values of the source."),
+    click.option("--ignore-indexes", is_flag=True, help="Compare only rows and columns."),
     click.option("--yes", is_flag=True, help="Do not ask."),
 )
 """How rows are compared, and what happens to those that differ."""
@@ -43,7 +44,7 @@ comparison_options = option_group(
 @click.option("--task", "names", multiple=True, help="Only this task; can be given several times.")
 @comparison_options
 def verify(tasks: Path, names: tuple[str, ...], repair: bool, **options: Any) -> None:
-    """Compare the rows of source and target, also while they change.
+    """Compare the rows, columns and indexes of source and target, also while they change.
 
     Without --repair, nothing is changed. The exit status is 1 if something differs, or a task cannot be compared.
     """
@@ -78,7 +79,13 @@ def verify(tasks: Path, names: tuple[str, ...], repair: bool, **options: Any) ->
 
 
 def verify_task(
-    settings: TaskSettings, *, patience: float, repair: bool, yes: bool, may_delete: bool = True
+    settings: TaskSettings,
+    *,
+    patience: float,
+    repair: bool,
+    yes: bool,
+    may_delete: bool = True,
+    ignore_indexes: bool = False,
 ) -> list[str]:
     """Compare the tables of a task, and say what differs. Returns the tables that still differ at the end."""
     if settings.writes_records or settings.source_topics is not None:
@@ -87,6 +94,10 @@ def verify_task(
     with report_errors(ReplicationError), _report_server_errors(settings.name):
         for result in compare(settings, patience, _show_progress):
             _show(settings.name, result)
+            for finding in () if ignore_indexes else result.indexes:
+                click.echo(f"  {'error' if finding.is_error else 'note'}: {finding.problem}; {finding.remedy}")
+                if finding.is_error:
+                    different.append(str(result.name))
             count = len(result.missing) + len(result.added) + len(result.changed)
             if repair and count and (may_delete or not result.added):
                 if not yes:
@@ -101,7 +112,7 @@ def verify_task(
                 _show(settings.name, result)
                 click.echo("  it differs after the repair: check the target's types, keys and generated columns")
                 different.append(str(result.name))
-    return different
+    return list(dict.fromkeys(different))
 
 
 @contextmanager

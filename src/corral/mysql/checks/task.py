@@ -17,17 +17,21 @@ from corral.mysql.binlog.stream import Stream
 from corral.mysql.checks.binlog import check_binlog, check_time_format
 from corral.mysql.checks.names import check_names, is_plain
 from corral.mysql.checks.record_tables import check_record_tables
+from corral.mysql.checks.resumption import check_checkpoint, check_copies
 from corral.mysql.checks.two_way import check_routes, check_two_way_tables
-from corral.mysql.errors import LOGIN_REFUSED, HopelessError, ReplicationError
+from corral.mysql.errors import LOGIN_REFUSED, HopelessError, ReplicationError, UnreachableError
 from corral.mysql.findings import Finding, some
 from corral.mysql.schema.selection import OWN_DATABASE, TableName
 from corral.mysql.schema.tables import read_schema, read_variable
-from corral.mysql.servers import connect, disconnect, identify, query, quoted, text_literal
+from corral.mysql.servers import connect, current_user, disconnect, identify, query, quoted
+from corral.mysql.sinks.base import Checkpoint
+from corral.mysql.sinks.database.checkpoints import read_marks
 from corral.mysql.sinks.database.expression_settings import (
     check_generated_columns,
     differing_settings,
     read_expression_settings,
 )
+from corral.mysql.sinks.database.ownership import check_record_targets, look_at
 from corral.mysql.sinks.database.prepared_tables import check_prepared_table
 from corral.mysql.sinks.database.triggers import check_triggers
 from corral.mysql.sinks.kinds import sink_class
@@ -35,6 +39,7 @@ from corral.mysql.sinks.topic_clients import check_source_topics, check_topics, 
 from corral.mysql.source.continuation import Resumption
 from corral.mysql.source.database import Source
 from corral.mysql.source.filter_types import check_column_uses
+from corral.mysql.source.privileges import NO_SUCH_NAME, check_readable, check_visibility, reads_database
 from corral.mysql.source.row_filter import RowFilter
 from corral.mysql.source.server_facts import check_continuation
 from corral.mysql.source.start_position import read_position, resolve_position
@@ -54,6 +59,7 @@ _GRANT: Final = re.compile(r"GRANT (?P<rights>.+?) ON (?P<scope>\S+) TO ")
 _PLACE: Final = "SELECT @@hostname, @@port, @@datadir"
 _ALL: Final = "ALL PRIVILEGES"
 _DENIED: Final = (*LOGIN_REFUSED, 1142, 1227)
+_READ_ONLY: Final = (1290, 1836)
 
 
 def check_task(settings: TaskSettings) -> list[Finding]:
@@ -67,18 +73,36 @@ def check_task(settings: TaskSettings) -> list[Finding]:
         for connection in filter(None, (source, target)):
             opened.callback(disconnect, connection)
         names: list[TableName] = []
+        checkpoint = Checkpoint()
         if source is not None:
             reader = opened.enter_context(closing(Source(settings.source)))
             names = reader.tables(settings.selection)
-            findings += _check_source(settings, reader, source, names)
-        findings += sink_class(settings).check(settings, names)
+        of_sink = list(sink_class(settings).check(settings, names))
+        if not any(finding.is_error for finding in (*findings, *of_sink)):
+            checkpoint = _peek(settings, of_sink)
+        if source is not None:
+            findings += _check_source(settings, reader, source, names, checkpoint)
+        findings += of_sink
         if target is not None:
             findings += _check_target(target)
         if source is not None and target is not None:
             findings += _check_target_rights(settings, names, target)
             if not any(finding.is_error for finding in findings):
-                findings += _check_both(settings, reader, names, source, target)
+                findings += _check_both(settings, reader, names, checkpoint, source, target)
     return findings
+
+
+def _peek(settings: TaskSettings, findings: list[Finding]) -> Checkpoint:
+    try:
+        return sink_class(settings).peek(settings)
+    except pymysql.MySQLError as error:
+        # The check of the privileges names those that are missing.
+        if error.args[0] not in _DENIED:
+            raise
+    except (HopelessError, UnreachableError) as error:
+        is_hopeless = isinstance(error, HopelessError)
+        findings.append(Finding(is_hopeless, "the checkpoint of the task cannot be read", str(error)))
+    return Checkpoint()
 
 
 def check_tasks(tasks: Collection[TaskSettings]) -> dict[str, list[Finding]]:
@@ -123,6 +147,12 @@ def _check_from_topics(settings: TaskSettings, topics: Topics) -> list[Finding]:
             if missing := [name for name in copies if read_schema(target, name) is None]:
                 problem = f"records do not define tables, and the target lacks {some(missing)}"
                 findings.append(Finding(True, problem, "create them, or exclude them"))
+            if not any(finding.is_error for finding in findings):
+                run = partial(query, target)
+                seen = look_at(run, identify(target), set(copies))
+                findings += check_record_targets(
+                    dict(zip(names, copies, strict=True)), read_marks(run, settings.name), seen
+                )
     finally:
         disconnect(target)
     return findings
@@ -147,10 +177,16 @@ def _reach(side: str, address: Address, findings: list[Finding]) -> Any:
         return None
 
 
-def _check_source(settings: TaskSettings, source: Source, connection: Any, names: list[TableName]) -> Iterator[Finding]:
+def _check_source(
+    settings: TaskSettings, source: Source, connection: Any, names: list[TableName], checkpoint: Checkpoint
+) -> Iterator[Finding]:
     yield from check_binlog(settings, source)
     if source.variable("log_bin") != "OFF":
-        yield from _check_log_rights(settings, source, connection)
+        yield from _check_log_rights(settings, source, connection, checkpoint)
+    if settings.first_copy and not reads_database(source, NO_SUCH_NAME):
+        yield from check_visibility(source, settings.selection)
+        if checkpoint.position is None:
+            yield from (each._replace(may_pass=True) for each in check_readable(source, names))
     yield from _check_tables(settings, source, connection, names)
     for name in names:
         yield from check_time_format(source, name)
@@ -159,7 +195,9 @@ def _check_source(settings: TaskSettings, source: Source, connection: Any, names
     yield from _check_cascades(settings, source, names)
 
 
-def _check_log_rights(settings: TaskSettings, source: Source, connection: Any) -> Iterator[Finding]:
+def _check_log_rights(
+    settings: TaskSettings, source: Source, connection: Any, checkpoint: Checkpoint
+) -> Iterator[Finding]:
     """Read a little of the log, as the task will do."""
     user = _user(connection)
     try:
@@ -181,7 +219,9 @@ def _check_log_rights(settings: TaskSettings, source: Source, connection: Any) -
             may_pass=True,
         )
     else:
-        yield from _check_start(settings, source)
+        yield from (
+            check_checkpoint(settings, source, checkpoint) if checkpoint.position else _check_start(settings, source)
+        )
 
 
 def _check_start(settings: TaskSettings, source: Source) -> Iterator[Finding]:
@@ -300,13 +340,25 @@ def _check_cascades(settings: TaskSettings, source: Source, names: list[TableNam
 
 
 def _check_target(connection: Any) -> Iterator[Finding]:
-    if read_variable(connection, "read_only") not in (None, "OFF", "NO_LOCK"):
-        yield Finding(
-            True,
-            "the target is read-only",
-            "SET GLOBAL read_only=OFF, or use the server that it follows",
-            may_pass=True,
+    if read_variable(connection, "read_only") in (None, "OFF", "NO_LOCK") or _may_write(connection):
+        return
+    remedy = "SET GLOBAL read_only=OFF, or use the server that it follows"
+    if read_variable(connection, "super_read_only") != "ON":
+        server = identify(connection)
+        right = (
+            "READ_ONLY ADMIN" if server.is_mariadb else "CONNECTION_ADMIN" if server.number >= (8, 0, 0) else "SUPER"
         )
+        remedy += f"; to let only the task write, GRANT {right} ON *.* TO {_user(connection)}"
+    yield Finding(True, "the target is read-only", remedy, may_pass=True)
+
+
+def _may_write(connection: Any) -> bool:
+    """Whether read_only lets this user write. A server checks that before it looks for the table."""
+    try:
+        query(connection, f"DELETE FROM {quoted(OWN_DATABASE, NO_SUCH_NAME)} WHERE FALSE")
+    except pymysql.MySQLError as error:
+        return error.args[0] not in _READ_ONLY
+    return True
 
 
 def _check_target_rights(settings: TaskSettings, names: list[TableName], target: Any) -> Iterator[Finding]:
@@ -323,7 +375,7 @@ def _check_target_rights(settings: TaskSettings, names: list[TableName], target:
 
 
 def _check_both(
-    settings: TaskSettings, reader: Source, names: list[TableName], source: Any, target: Any
+    settings: TaskSettings, reader: Source, names: list[TableName], checkpoint: Checkpoint, source: Any, target: Any
 ) -> Iterator[Finding]:
     selection = settings.selection
     # Several MariaDB servers may have the same server_id.
@@ -343,7 +395,11 @@ def _check_both(
         )
     differing = differing_settings(read_expression_settings(reader.query), partial(query, target))
     yield from check_generated_columns(reader.query, names, differing)
-    yield from _check_target_tables(settings, reader, names, target)
+    yield from _check_triggers(list(map(selection.target, names)), target)
+    if checkpoint.position is None:
+        yield from _check_target_tables(settings, reader, names, target)
+    else:
+        yield from check_copies(settings, names, checkpoint, target)
 
 
 def _check_two_way(source: Any, target: Any) -> Iterator[Finding]:
@@ -381,14 +437,6 @@ def _check_target_tables(
         for schema, table in query(target, "SELECT table_schema, table_name FROM information_schema.tables")
     }
     copies = [settings.selection.target(name) for name in names]
-    yield from _check_triggers(copies, target)
-    has_begun = (OWN_DATABASE, "tasks") in existing and query(
-        target,
-        f"SELECT 1 FROM {quoted(OWN_DATABASE, 'tasks')}"
-        f" WHERE name = {text_literal(settings.name)} AND position IS NOT NULL",
-    )
-    if has_begun:
-        return
     for name in names:
         if settings.selection.target(name) in existing:
             for finding in check_prepared_table(source, target, settings.selection, name):
@@ -451,8 +499,7 @@ def _check_triggers(copies: list[TableName], target: Any) -> Iterator[Finding]:
 
 def _user(connection: Any) -> str:
     """The user that the server has recognised, as GRANT wants it."""
-    name, _, host = query(connection, "SELECT CURRENT_USER()")[0][0].decode().rpartition("@")
-    return f"'{name}'@'{host}'"
+    return current_user(partial(query, connection))
 
 
 class _Grant(NamedTuple):

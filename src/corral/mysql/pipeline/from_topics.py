@@ -24,6 +24,8 @@ from corral.mysql.findings import raise_for_errors
 from corral.mysql.pipeline.record_applier import RecordApplier
 from corral.mysql.pipeline.run import Replication
 from corral.mysql.pipeline.status import Reporter, Status
+from corral.mysql.sinks.database.marks import Mark
+from corral.mysql.sinks.database.ownership import InspectionTimer, check_record_targets, look_at
 from corral.mysql.sinks.database.target import Target
 from corral.mysql.sinks.topic_clients import (
     check_notices,
@@ -144,12 +146,31 @@ class _Follower:
         )
         self._records = 0
         self._refresh_due_s = 0.0
+        self._inspections = InspectionTimer(self._clock)
         self.skips = False
 
     def begin(self, *, is_rewound: bool) -> None:
         """Store the position. After a rewind, a partition without an offset begins at the oldest record that it has."""
+        is_new = not self._offsets
         self._refresh(is_rewound=is_rewound)
+        self._inspect(is_trusted=is_rewound or is_new)
         self._commit()
+
+    def _inspect(self, *, is_trusted: bool = False) -> None:
+        """Mark the tables of the target. Raises ReplicationError if one has lost records before the checkpoint."""
+        target, marks = self._target, dict(self._target.marks.items())
+        copies = {name: self._settings.selection.target(name) for name, _ in self._topics.values() if name}
+        seen = look_at(target.query, target.server, {*copies.values(), *marks})
+        findings = [] if is_trusted else list(check_record_targets(copies, marks, seen))
+        raise_for_errors(findings)
+        for finding in findings:
+            log.warning("%s: %s", finding.problem, finding.remedy)
+        for table, mark in marks.items():
+            if copies.get(mark.origin, table) != table and not mark.is_left:
+                target.marks.put(table, Mark(mark.origin, *seen[table], is_left=True) if table in seen else None)
+        for name, table in copies.items():
+            if table in seen:
+                target.marks.put(table, Mark(name, *seen[table]))
 
     def step(self) -> None:
         """Apply and commit the records that have arrived."""
@@ -171,6 +192,9 @@ class _Follower:
         for event in events:
             raise self._explain(event)
         is_at_end = self._reader.is_at_end
+        self._inspections.run_if_due(self._inspect)
+        if self._target.marks.has_changes:
+            self._commit()
         if is_at_end:
             self.skips = False
             self._skipped_notices.clear()
@@ -273,6 +297,7 @@ class _Follower:
                 raise ReplicationError(problem) from error
             log.warning("left out %s", problem)
             self._target.roll_back()
+            self._target.marks.count_rows(self._settings.selection.target(name), None)
             self._applier.end_transaction()
             self.skips = False
 

@@ -13,6 +13,7 @@ from corral.mysql.binlog.tracker import Tracker
 from corral.mysql.checks.binlog import check_time_format
 from corral.mysql.errors import ReplicationError
 from corral.mysql.findings import raise_for_errors
+from corral.mysql.pipeline.audit import Audit
 from corral.mysql.pipeline.status import Reporter, Status
 from corral.mysql.schema.selection import OWN_DATABASE, TableName
 from corral.mysql.sinks.base import Checkpoint
@@ -88,6 +89,11 @@ class Pipeline:
         self._tracker = Tracker(start.read_from, source.server)
         self._log_kept_s = source.log_kept_s()
         self._committed_s = self._clock.monotonic_s()
+        self._audit = Audit(context, sink)
+
+    def close(self) -> None:
+        """End the work in the background. Another thread may call this."""
+        self._audit.close()
 
     def store_start(self) -> None:
         """Commit the start and the requests, unless the sink must first finish what the previous run has begun."""
@@ -237,6 +243,7 @@ class Pipeline:
                 self._sink.replace_tables(names, cause, self._position)
             else:
                 self._sink.apply_ddl(statement, event, self._tracker.transaction)
+                self._snapshot.note_statement(statement)
 
     def _skip(self, change: str, tables: list[TableName]) -> None:
         self._is_skipping = True
@@ -251,8 +258,9 @@ class Pipeline:
     def _reach(self, gtid: str | None) -> None:
         read_from = self._start.read_from if self._is_replaying else next(iter(self._prepared_after.values()), None)
         tables, temporary = dict(self._snapshot.pending), self._statements.temporary.stored
+        where, start_at, covered = self._requests.where, self._start.start_at, self._sink.covered
         self._sink.reach(
-            Checkpoint(self._position, tables, read_from, self._patterns, self._requests.where, temporary), gtid
+            Checkpoint(self._position, tables, read_from, self._patterns, where, temporary, start_at, covered), gtid
         )
 
     def _commit_if_due(self, *, has_more: bool) -> None:
@@ -273,6 +281,8 @@ class Pipeline:
                 self._run_step(step)
         if not has_more and not snapshot.pending:
             sink.add_tables(self._position)
+        if sink.doubts and not snapshot.pending:
+            self._audit.follow(self._position, has_caught_up=not has_more)
 
     def _run_step(self, step: SnapshotStep) -> None:
         name, sink = step.name, self._sink
@@ -298,7 +308,7 @@ class Pipeline:
         self.reporter.tick()
 
     def _status(self, lag_s: float) -> Status:
-        counts = len(self._snapshot.pending), self._copied_rows, self._changed_rows
+        counts = len(self._snapshot.pending) + self._audit.tables_left, self._copied_rows, self._changed_rows
         return Status(self._position, *counts, lag_s, self._sink.conflicts, self._log_kept_s)
 
     # Rows of prepared XA transactions: see corral.mysql.source.xa.KeptRows

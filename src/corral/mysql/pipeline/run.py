@@ -224,7 +224,7 @@ class Replication:
         settings = self._settings
         snapshot = Snapshot(source, settings.selection, for_records=settings.writes_records)
         is_careful = bool(self._careful_until or self._commits_after)
-        context = SinkContext(settings, source, snapshot, self._notes, is_careful, self._clock)
+        context = SinkContext(settings, source, snapshot, self._notes, is_careful, self._clock, self._skips)
         sink = self._keep(opened, sink_class(settings)(context))
         self._sides.insert(0, ("target", settings.target, sink))
         sink.open()
@@ -251,7 +251,7 @@ class Replication:
 
     def _follow(self, opened: ExitStack, source: Source, stream: Stream, pipeline: Pipeline) -> None:
         """Give the pipeline the changes that the source has committed."""
-        self._stream, self._pipeline = self._keep(opened, stream), pipeline
+        self._stream, self._pipeline = self._keep(opened, stream), self._keep(opened, pipeline)
         # Once is enough, also if this has to begin again.
         self._start, self._skips = None, False
         selection = self._settings.selection

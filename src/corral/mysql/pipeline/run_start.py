@@ -7,7 +7,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import pymysql
 
+from corral.mysql.checks.resumption import check_start_at
 from corral.mysql.errors import DivergedError, HopelessError
+from corral.mysql.findings import raise_for_errors
 from corral.mysql.source.continuation import Resumption
 from corral.mysql.source.server_facts import NOT_IN_LOG, check_continuation
 from corral.mysql.source.snapshot import RENAMING_S, TableState
@@ -27,6 +29,8 @@ class RunStart(NamedTuple):
     """Where the binlog must be read from. That is earlier while XA transactions are prepared."""
     is_new: bool = False
     is_rewound: bool = False
+    start_at: str | None = None
+    """See :attr:`Checkpoint.start_at`."""
 
 
 def start_sink(context: SinkContext, sink: Sink, rewind: Position | None = None, *, gap: int = 0) -> RunStart:
@@ -38,6 +42,8 @@ def start_sink(context: SinkContext, sink: Sink, rewind: Position | None = None,
     """
     stored = sink.checkpoint
     rewind = rewind and resolve_position(context.source, rewind)
+    if rewind is None and not gap:
+        raise_for_errors(check_start_at(context.settings, context.source, stored))
     for name, state in stored.tables.items():
         context.snapshot.update(name, state)
     position = rewind or stored.position or _first_position(context)
@@ -47,7 +53,8 @@ def start_sink(context: SinkContext, sink: Sink, rewind: Position | None = None,
     else:
         checked = _check(context, sink, Resumption(position, read_from, None if rewind else sink.ends_with))
     is_new = rewind is None and stored.position is None
-    start = RunStart(checked if read_from == position else position, checked, is_new, rewind is not None)
+    start_at = stored.start_at if gap else context.settings.start_at or (not is_new and stored.start_at) or ""
+    start = RunStart(checked if read_from == position else position, checked, is_new, rewind is not None, start_at)
     if rewind:
         sink.note_rewound()
     sink.start(start.position, is_new=is_new)

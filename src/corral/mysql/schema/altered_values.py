@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from corral.mysql.schema.statement_tokens import Token
     from corral.mysql.schema.tables import TableSchema
 
-_STRICT: Final = 1 << 21 | 1 << 22
+STRICT: Final = 1 << 21 | 1 << 22
 """The bits of sql_mode for STRICT_TRANS_TABLES and STRICT_ALL_TABLES."""
 _PADS_CHAR: Final = 1 << 31
 _CHARSET_WORDS: Final = frozenset({"CHARSET", "CHARACTER", "COLLATE"})
@@ -40,7 +40,7 @@ class AlteredValues:
         self._old_names = set(types or ())
         self._columns = {column.name.lower(): column for column in (schema.columns if schema else ())}
         self._session = session
-        self._is_strict = bool((session.sql_mode or 0) & _STRICT)
+        self._is_strict = bool((session.sql_mode or 0) & STRICT)
         self._charsets = charsets
         self._defaulted: set[str] = set()
         """The columns in ALTER COLUMN ... SET DEFAULT, which fills one that the same statement adds."""

@@ -8,6 +8,9 @@ from typing import TYPE_CHECKING, Final
 from corral.mysql.schema.statement_tokens import conditional_comments, read_tokens, replaced
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from corral.mysql.schema.statement_tokens import Token
     from corral.mysql.servers import Server
 
 _COLLATION: Final = re.compile(
@@ -17,6 +20,10 @@ _COLLATION: Final = re.compile(
 )
 """Collations that only some servers have: the defaults of MySQL 8 and MariaDB 11.5, and MariaDB's without padding."""
 _STRUCTURAL: Final = frozenset({"CREATE", "ALTER", "DROP", "ADD", "MODIFY", "CHANGE", "RENAME", "TRUNCATE"})
+NOW: Final = frozenset({"CURRENT_TIMESTAMP", "NOW", "LOCALTIME", "LOCALTIMESTAMP"})
+_WITHOUT_LITERAL_DEFAULT: Final = re.compile(r"(TINY|MEDIUM|LONG)?(TEXT|BLOB)|JSON")
+_NILADIC: Final = frozenset({"CURRENT_DATE", "CURRENT_TIME", "CURRENT_USER", "UTC_DATE", "UTC_TIME", "UTC_TIMESTAMP"})
+"""The functions that need no parentheses, apart from :data:`NOW`."""
 _HAS_UCA_1400: Final = (10, 10, 1)
 _HAS_UCA_900: Final = (8, 0, 17)
 
@@ -26,6 +33,30 @@ def translated(statement: str, server: Server) -> str:
     return _COLLATION.sub(
         lambda match: match["before"] + (_for_mariadb if server.is_mariadb else _for_mysql)(match, server), statement
     )
+
+
+def parenthesized_default(column: Sequence[Token]) -> Iterator[tuple[int, int, str]]:
+    """The edits that make MySQL take a default of MariaDB. ``column`` is a definition from the type on.
+
+    MySQL wants parentheses around a function, and around any default of TEXT, BLOB and JSON.
+    """
+    words = [token.word for token in column]
+    if "DEFAULT" not in words[:-1] or words[(start := words.index("DEFAULT") + 1)] in ("(", "NULL"):
+        return
+    if words[start - 2] in ("COLLATE", "SET", "CHARSET") or (
+        words[start] in NOW and words[0] in ("DATETIME", "TIMESTAMP")
+    ):
+        return
+    end = start
+    if words[start + 1 : start + 2] == ["("]:
+        end, depth = start + 1, 1
+        while depth and end + 1 < len(words):
+            end += 1
+            depth += (words[end] == "(") - (words[end] == ")")
+    is_literal = words[start].startswith(("'", '"')) and _WITHOUT_LITERAL_DEFAULT.fullmatch(words[0])
+    if end > start or is_literal or words[start] in NOW | _NILADIC:
+        yield column[start].start, column[start].start, "("
+        yield column[end].end, column[end].end, ")"
 
 
 def with_portable_comments(statement: str, sql_mode: int, source: Server) -> str:

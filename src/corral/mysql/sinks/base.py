@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from dataclasses import dataclass, field
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Protocol
 
 from corral.system.clock import REAL_CLOCK, Clock
@@ -39,6 +40,10 @@ class Checkpoint:
     """The filters on values that the rows of the sink have passed."""
     temporary: Sequence[str] = ()
     """See :attr:`TemporaryTables.stored`."""
+    start_at: str | None = None
+    """The ``start_at`` with which the task began, or an empty string; None if an earlier version has not stored it."""
+    covered: Sequence[Sequence[str]] | None = None
+    """See :attr:`CoveredTables.stored`."""
 
 
 class Notes(Protocol):
@@ -62,6 +67,8 @@ class SinkContext:
     is_careful: bool = False
     """The run repeats one that had a ConflictError: keep the source's order, so that the failing row is known."""
     clock: Clock = REAL_CLOCK
+    skips: bool = False
+    """A person has asked to leave out the next transaction."""
 
 
 class Sink(ABC):
@@ -86,6 +93,8 @@ class Sink(ABC):
     """True if :meth:`reach` may be left out between transactions that have only rows."""
     ends_with: str | None = None
     """If the previous run's last batch must be repeated exactly: the GTID after which the next commit must come."""
+    doubts: Mapping[TableName, int] = MappingProxyType({})
+    """The tables to compare with the source. A number changes when an earlier comparison no longer counts."""
 
     def __init__(self, context: SinkContext) -> None:
         self._settings = context.settings
@@ -99,6 +108,11 @@ class Sink(ABC):
     def check(settings: TaskSettings, tables: list[TableName]) -> Iterable[Finding]:  # noqa: ARG004
         """What would keep the sink from taking these tables. Changes nothing."""
         return ()
+
+    @staticmethod
+    def peek(settings: TaskSettings) -> Checkpoint:  # noqa: ARG004
+        """The checkpoint of a task, as far as its settings lead to it. Changes nothing, and fences no run."""
+        return Checkpoint()
 
     @abstractmethod
     def open(self) -> None:
@@ -201,6 +215,15 @@ class Sink(ABC):
     def add_tables(self, position: Position) -> None:
         """Called when the run has caught up and no table is pending: the sink may add tables to the snapshot."""
         return
+
+    def end_doubt(self, name: TableName, difference: str) -> None:
+        """Called when one of :attr:`doubts` was compared. ``difference`` is empty if it has the source's rows."""
+        return
+
+    @property
+    def covered(self) -> Sequence[Sequence[str]] | None:
+        """See :attr:`Checkpoint.covered`."""
+        return None
 
     # Commits
 

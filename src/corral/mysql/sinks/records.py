@@ -17,7 +17,10 @@ from corral.mysql.schema.statement_tokens import names_in, read_tokens
 from corral.mysql.schema.tables import is_hash_column
 from corral.mysql.sinks.base import Sink
 from corral.mysql.sinks.change_records import Envelopes, RecordEncoder
+from corral.mysql.sinks.covered_tables import CoveredTables
+from corral.mysql.sinks.database.checkpoints import selection_of
 from corral.mysql.source.cascades import unlogged_effects
+from corral.mysql.source.privileges import is_denied
 from corral.mysql.source.snapshot import Phase, TableState
 
 if TYPE_CHECKING:
@@ -66,6 +69,9 @@ class RecordSink(Sink):
         """See ``old_keys``."""
         self._uuids: UuidColumns | None = None
         """None if records have the bytes of a UUID."""
+        self._covered = CoveredTables([[]])
+        self._uncovered: tuple[list[TableName], Position] | None = None
+        """The tables that were not covered at the start, and the position before which the binlog may create them."""
 
     @abstractmethod
     def write(self, table: TableName, records: list[Record], gtid: str | None) -> None:
@@ -99,6 +105,9 @@ class RecordSink(Sink):
         before = self._last_selection()
         if self._uuids is not None and (self.checkpoint.position is None or before != self._selection):
             self._uuids.read_source()
+        self._start_covering(before)
+        if self.checkpoint.patterns is not None:
+            self._follow_rename(selection_of(self.checkpoint.patterns, self._selection), position)
         if before == self._selection:
             return
         existing = dict.fromkeys(self._source.tables(self._selection))
@@ -115,6 +124,69 @@ class RecordSink(Sink):
             elif self._was_copied(name):
                 log.warning("%s", cause)
                 self.note_unlogged(self._selection.target(name), cause)
+
+    def _start_covering(self, before: Selection) -> None:
+        self._covered = covered = CoveredTables(self.checkpoint.covered)
+        if not self._settings.first_copy:
+            covered.add()
+        elif self.checkpoint.covered is None:
+            covered.add_visible(self._source, self._selection)
+        elif before != self._selection:
+            covered.add_visible(self._source, self._selection, before)
+        if not covered.has_all and (
+            names := [each for each in self._source.tables(self._selection) if not covered.has(each)]
+        ):
+            self._uncovered = names, self._source.log_end()
+
+    def _follow_rename(self, before: Selection, position: Position) -> None:
+        """A table's new name has none of its records, or lacks those since an earlier change of ``rename``."""
+        if before.renamed == self._selection.renamed:
+            return
+        for name in filter(before.has, self._source.tables(self._selection)):
+            target = self._selection.target(name)
+            if before.target(name) != target:
+                self._send_again(name, f"{target} lacks the records of {name} from before rename has changed", position)
+
+    def _send_again(self, name: TableName, cause: str, position: Position) -> None:
+        """Take a new snapshot of a table whose records are incomplete, or tell consumers if the task takes none."""
+        target = self._selection.target(name)
+        if not self._settings.first_copy:
+            log.warning("%s", cause)
+            self.note_unlogged(target, cause, unless_empty=True)
+            return
+        if self.has_records(target):
+            self.note_gap(name, cause, position)
+        self.restart_snapshot(name)
+
+    @property
+    def covered(self) -> Sequence[Sequence[str]] | None:
+        return self._covered.stored
+
+    def add_tables(self, position: Position) -> None:
+        if self._uncovered is not None and position.place >= self._uncovered[1].place and not self.is_recovering:
+            (names, _), self._uncovered = self._uncovered, None
+            for name in names:
+                self._cover(name)
+
+    def _cover(self, name: TableName) -> None:
+        """Take the snapshot of a table that the user could not see when the others were read."""
+        if self._covered.has(name):
+            return
+        self._covered.add(*name)
+        # An earlier version may have copied it before the privilege was revoked.
+        if name not in self._snapshot.pending and not (name in self._sent_types and is_denied(self._source, name)):
+            self.restart_snapshot(name)
+
+    def _cover_created(self, statement: Statement) -> None:
+        """Note the tables of which the binlog has all rows, or that DDL gives a snapshot."""
+        if statement.action is Action.CREATE_DATABASE and not statement.is_conditional:
+            self._covered.add(statement.database)
+        for name in statement.tables if statement.action is Action.CREATE_TABLE else ():
+            # MySQL also logs IF NOT EXISTS for a table that exists.
+            if not self._covered.has(name) and not (statement.is_conditional and is_denied(self._source, name)):
+                self._covered.add(*name)
+        for name in filter(self._selection.has, statement.moves.values()):
+            self._covered.add(*name)
 
     def _last_selection(self) -> Selection:
         """With ``include`` and ``exclude`` of the previous run."""
@@ -135,6 +207,8 @@ class RecordSink(Sink):
         return not self._source.sharing(self._selection, name) and self.has_records(self._selection.target(name))
 
     def wants_rows(self, name: TableName) -> bool:
+        if not self._covered.has_all:
+            self._cover(name)
         return not self._snapshot.covers(name)
 
     def schema(self, name: TableName) -> TableSchema | None:
@@ -177,6 +251,7 @@ class RecordSink(Sink):
 
     def apply_ddl(self, statement: Statement, event: Query, transaction: Transaction) -> None:
         selection, database = self._selection, statement.database
+        self._cover_created(statement)
         if self._uuids is not None:
             self._uuids.follow(statement)
             # The binlog describes a table as before if only BINARY(16) and UUID have changed places.

@@ -42,6 +42,9 @@ class TopicPositions:
         self._producer = producer
         self._metadata_key = json.dumps({"task": task}).encode()
         self._uuids_key = json.dumps({"uuids": task}).encode()
+        self._ids_key = json.dumps({"topic ids": task}).encode()
+        self.topic_ids: dict[str, list[str]] = {}
+        """For each topic that has got records: its id, and the id that the topic of the positions had then."""
         self._metadata: dict[str, Any] = {}
         self._kept: dict[str, list[bytes]] = {}
         self.sent_types: dict[TableName, SentTypes] = {}
@@ -71,7 +74,7 @@ class TopicPositions:
         await create_compacted(client, self.topic)
         checkpoint = Checkpoint()
         self._kept, self._metadata, self.sent_types, self.uuid_columns = {}, {}, {}, {}
-        self._others, self._their_text_tables = {}, set()
+        self._others, self._their_text_tables, self.topic_ids = {}, set(), {}
         partition, options = TopicPartition(self.topic, 0), ReadOptions(stall_s=_LIMIT_S)
         async for chunk in read_chunks(client, partition, 0, committed_records, options, settled=True):
             for record in chunk.batches:
@@ -91,7 +94,8 @@ class TopicPositions:
         metadata = self._metadata
         position = found.position and found.position.with_file_identity(metadata.get("binlog", ""))
         where, temporary = metadata.get("where", {}), metadata.get("temporary", ())
-        return replace(found, position=position, patterns=metadata.get("patterns"), where=where, temporary=temporary)
+        found = replace(found, position=position, patterns=metadata.get("patterns"), where=where, temporary=temporary)
+        return replace(found, start_at=metadata.get("start_at"), covered=metadata.get("covered")) if position else found
 
     def _read_record(self, key: bytes, value: bytes | None, found: Checkpoint) -> Checkpoint:
         if key == self._name.encode():
@@ -102,6 +106,8 @@ class TopicPositions:
             self.sent_types[TableName(*json.loads(key[len(self._metadata_key) :]))] = SentTypes(*json.loads(value))
         elif key.startswith(self._uuids_key):
             self.uuid_columns[TableName(*json.loads(key[len(self._uuids_key) :]))] = json.loads(value or b"{}")
+        elif key.startswith(self._ids_key) and value:
+            self.topic_ids[key[len(self._ids_key) :].decode()] = json.loads(value)
         elif key.startswith(b"["):
             self._read_kept(key, value)
         elif value:
@@ -131,6 +137,7 @@ class TopicPositions:
         }
         metadata |= {"where": reached.where} if reached.where else {}
         metadata |= {"temporary": reached.temporary} if reached.temporary else {}
+        metadata |= {"start_at": reached.start_at, "covered": reached.covered}
         if metadata != self._metadata:
             self._metadata = metadata
             self._write(self._metadata_key, json.dumps(metadata).encode())
@@ -143,6 +150,11 @@ class TopicPositions:
     def store_uuid_columns(self, name: TableName, columns: dict[str, bool]) -> None:
         """Write which of a table's columns with 16 bytes are UUIDs."""
         self._write(self._uuids_key + json.dumps(name).encode(), json.dumps(columns).encode() if columns else None)
+
+    def store_topic_id(self, topic: str, ids: list[str]) -> None:
+        """Write an entry of :attr:`topic_ids`."""
+        self.topic_ids[topic] = ids
+        self._write(self._ids_key + topic.encode(), json.dumps(ids).encode())
 
     def _write(self, key: bytes, value: bytes | None) -> None:
         # `read` takes only partition 0, so the key must not choose another one if the topic was created with several.

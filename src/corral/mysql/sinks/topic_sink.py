@@ -6,7 +6,7 @@ import json
 import logging
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.admin.cluster import describe_cluster
+from corral.kafka.admin.cluster import describe_cluster, describe_topics
 from corral.kafka.admin.topics import NewTopic
 from corral.kafka.client.blocking import run_blocking
 from corral.kafka.client.client import KafkaClient
@@ -15,6 +15,7 @@ from corral.kafka.client.librdkafka import JAVA_PARTITIONER
 from corral.kafka.protocol.errors import ErrorCode
 from corral.mysql.errors import ReplicationError, UnreachableError
 from corral.mysql.schema.selection import TableName
+from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.sinks.connect_schemas import ConnectSchemas, heartbeat_record
 from corral.mysql.sinks.records import RecordSink, SentTypes
 from corral.mysql.sinks.topic_clients import (
@@ -26,6 +27,7 @@ from corral.mysql.sinks.topic_clients import (
     create_compacted,
     create_topic,
     has_any_record,
+    has_positions,
     heartbeat_topic,
     list_partitions,
     notices_topic,
@@ -35,6 +37,7 @@ from corral.mysql.sinks.topic_clients import (
 from corral.mysql.sinks.topic_positions import TopicPositions
 from corral.mysql.sinks.topic_producer import TIMEOUTS_MS, TopicProducer, transactional_id
 from corral.mysql.sinks.uuid_columns import UuidColumns
+from corral.system.clock import REAL_CLOCK
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -42,7 +45,7 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.positions import Position
     from corral.mysql.findings import Finding
     from corral.mysql.settings import TaskSettings
-    from corral.mysql.sinks.base import Checkpoint, SinkContext
+    from corral.mysql.sinks.base import SinkContext
     from corral.mysql.sinks.change_records import Record, RecordEncoder
 
 log = logging.getLogger("corral.replicator")
@@ -85,6 +88,10 @@ class TopicSink(RecordSink):
         """The keys of the notices in the open transaction. A consumer may have passed over an earlier one."""
         self._can_notify: dict[str, bool] = {}
         """For each topic that was due a notice, whether the brokers allow it."""
+        self._unidentified: set[str] = set()
+        """The topics whose ids the next commit stores."""
+        self._sharing: dict[str, list[TableName]] = {}
+        """The tables that the source had at the start, by their topics."""
 
     @staticmethod
     def check(settings: TaskSettings, tables: list[TableName]) -> Iterator[Finding]:
@@ -101,12 +108,24 @@ class TopicSink(RecordSink):
             yield from check_acls(settings.topics, producer_name, targets)
             yield from check_positions(settings.topics)
 
+    @staticmethod
+    def peek(settings: TaskSettings) -> Checkpoint:
+        assert settings.topics is not None
+        producer = TopicProducer(settings.name, {}, REAL_CLOCK)
+        with producer.explained():
+            if not has_positions(settings.topics):
+                return Checkpoint()
+            return TopicPositions(settings.name, settings.topics.prefix, producer).read(
+                client_properties(settings.topics)
+            )
+
     def open(self) -> None:
         with self._explained():
             self._properties = client_properties(self._topics)
             # This names a wrong address or password at once, where librdkafka would wait for its timeout.
             cluster = run_blocking(KafkaClient(self._properties, CLIENT_ID, fail_fast=True), describe_cluster)
             self._existing = set(cluster.topics)
+            self._ids = {name: topic.topic_id.hex() for name, topic in cluster.topics.items()}
             self._partitioner = _PARTITIONER
             self._take_over()
             is_new = self.checkpoint.position is None
@@ -139,12 +158,35 @@ class TopicSink(RecordSink):
         note = self._note(has_uuid_text=has_uuid_text)
         if self.checkpoint.position is None and self._notes is not None and self._notes.read() == note:
             self._begin_again(is_new=is_new)
-        for name in filter(self._selection.has, self._list_copied()) if self._settings.first_copy else ():
-            # The topic was deleted, or ``rename`` has changed.
-            target = self._selection.target(name)
-            is_missing = topic_name(self._prefix, target) not in self._existing and not self.has_records(target)
-            if is_missing and self._source.schema(name) is not None:
-                self.restart_snapshot(name)
+        for name in self._source.tables(self._selection):
+            self._sharing.setdefault(topic_name(self._prefix, self._selection.target(name)), []).append(name)
+        for name in filter(self._selection.has, self._list_copied()):
+            self._check_topic(name, position)
+
+    def _check_topic(self, name: TableName, position: Position) -> None:
+        """Send a table again if its topic was deleted, and perhaps created again."""
+        target = self._selection.target(name)
+        topic = topic_name(self._prefix, target)
+        stored, now = (
+            self._positions.topic_ids.get(topic),
+            [self._ids.get(each) for each in (topic, self._positions.topic)],
+        )
+        if stored == now or name not in self._sharing.get(topic, ()):
+            return
+        self._unidentified.add(topic)
+        # After a move to another cluster, the topic of the positions has another id, too.
+        is_other = stored is not None and stored[1] == now[1]
+        has_begun = name not in self._snapshot.pending or self._snapshot.pending[name].copied
+        if has_begun and (is_other or not self.has_records(target)):
+            self._send_again(name, f"the topic {topic} lacks the records of {name} up to the checkpoint", position)
+
+    def _store_topic_ids(self) -> None:
+        names, self._unidentified = sorted(self._unidentified), set()
+        with self._explained():
+            client, own = KafkaClient(self._properties, CLIENT_ID), self._positions.topic
+            found, _ = run_blocking(client, lambda client: describe_topics(client, [*names, own])).split()
+        for name in filter(found.__contains__, names) if own in found else ():
+            self._positions.store_topic_id(name, [found[name].topic_id.hex(), found[own].topic_id.hex()])
 
     def _note(self, *, has_uuid_text: bool) -> str:
         """Tells later runs that the topic of the positions has had a checkpoint of the task."""
@@ -196,9 +238,17 @@ class TopicSink(RecordSink):
         topic = self._topic_names.get(table)
         if topic is None:
             topic = topic_name(self._prefix, table)
-            if self._tables.setdefault(topic, table) != table:
-                raise ReplicationError(f"{self._tables[topic]} and {table} would share the topic {topic}: rename one")
+            # Earlier runs count, too. The records of two tables would replace each other by their keys.
+            earlier = (each for each in self._sharing.get(topic, ()) if self._selection.target(each) != table)
+            for other in (
+                self._tables.setdefault(topic, table),
+                *map(self._selection.target, filter(self._has_sent, earlier)),
+            ):
+                if other != table:
+                    raise ReplicationError(f"{other} and {table} would share the topic {topic}: rename one")
             self._create(topic)
+            if topic not in self._ids or topic not in self._positions.topic_ids:
+                self._unidentified.add(topic)
             self._topic_names[table] = topic
         self._producer.produce(topic, records)
 
@@ -304,6 +354,8 @@ class TopicSink(RecordSink):
             heartbeat = heartbeat_record(self._prefix, self._clock.wall_ms(), has_schemas=self._topics.schemas)
             self._create(topic := heartbeat_topic(self._prefix))
             self._producer.produce(topic, [heartbeat])
+        if self._unidentified:
+            self._store_topic_ids()
         has_uuid_text = self._uuids is not None
         self._positions.store(self._reached, self._partitioner, has_uuid_text=has_uuid_text)
         self._producer.commit()

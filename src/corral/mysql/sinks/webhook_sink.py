@@ -289,6 +289,8 @@ class WebhookSink(RecordSink):
             "patterns": checkpoint.patterns,
             "where": checkpoint.where,
             "temporary": checkpoint.temporary,
+            "start_at": checkpoint.start_at,
+            "covered": checkpoint.covered,
             "types": self._checkpoint_types,
             "unfinished": self._unfinished,
             "notices": list(self._notices),
@@ -315,4 +317,6 @@ def _checkpoint(stored: Mapping[str, Any]) -> Checkpoint:
         stored.get("patterns"),
         stored.get("where", {}),
         stored.get("temporary", ()),
+        stored.get("start_at"),
+        stored.get("covered"),
     )

@@ -62,11 +62,11 @@ class LaterTables:
 
     def may_remove(self, name: TableName, position: Position) -> bool:
         """Whether the log from a position on may drop a table, or rename it."""
-        return self._log.finds(lambda found: any(_may_remove(each, name) for each in found), position, str(name))
+        return self._log.finds(lambda found: any(may_remove(each, name) for each in found), position, str(name))
 
     def list_removed(self, position: Position) -> set[TableName]:
         """The tables that the log from a position on names in a DROP TABLE or a rename. This reads all of it."""
-        return {name for each in self._read_all(position) for name in each.tables if _may_remove(each, name)}
+        return {name for each in self._read_all(position) for name in each.tables if may_remove(each, name)}
 
     def list_dropped_databases(self, position: Position) -> set[str]:
         """The databases that the log from a position on drops or replaces. This reads all of it."""
@@ -195,7 +195,7 @@ def _subjects(statement: Statement) -> set[_Subject]:
     if statement.action is Action.UNKNOWN:
         return {None}
     found: set[_Subject] = {statement.database} if _drops_database(statement) else set()
-    found.update(name for name in statement.tables if _may_create(statement, name) or _may_remove(statement, name))
+    found.update(name for name in statement.tables if _may_create(statement, name) or may_remove(statement, name))
     if statement.action is Action.ALTER_TABLE:
         found.update((statement.tables[0], token.name.lower()) for token in statement.tokens)
     return found
@@ -204,7 +204,7 @@ def _subjects(statement: Statement) -> set[_Subject]:
 def _after(statement: Statement, name: TableName, column: str) -> tuple[TableName, str] | None:
     """A column's table and name after a statement; None if it may have been dropped or defined again."""
     is_replaced = statement.action is Action.CREATE_TABLE and name in statement.tables
-    is_dropped = name not in statement.moves and _may_remove(statement, name)
+    is_dropped = name not in statement.moves and may_remove(statement, name)
     if is_replaced or is_dropped or statement.action is Action.UNKNOWN:
         return None
     if statement.action is Action.ALTER_TABLE and statement.tables[0] == name:
@@ -223,7 +223,8 @@ def _may_create(statement: Statement, name: TableName) -> bool:
     return name in statement.moves.values()
 
 
-def _may_remove(statement: Statement, name: TableName) -> bool:
+def may_remove(statement: Statement, name: TableName) -> bool:
+    """Whether a statement drops a table, or renames it."""
     if statement.action is Action.DROP_TABLE or statement.removes_table:
         return name in statement.tables
     if _drops_database(statement):

@@ -29,9 +29,12 @@ import pymysql
 
 from corral.mysql.binlog.gtids import GtidSet
 from corral.mysql.binlog.tables import Kind
+from corral.mysql.findings import raise_for_errors
 from corral.mysql.schema.statement_tokens import names_in
 from corral.mysql.source.json_paths import ChunkReader
 from corral.mysql.source.json_types import JsonTypes
+from corral.mysql.source.later_changes import may_remove
+from corral.mysql.source.privileges import check_readable
 from corral.mysql.source.sorting import with_room_to_sort
 
 if TYPE_CHECKING:
@@ -40,6 +43,7 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.events import Rows
     from corral.mysql.binlog.positions import Position
     from corral.mysql.binlog.tables import Table
+    from corral.mysql.schema.changes import Statement
     from corral.mysql.schema.selection import Selection, TableName
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.source.database import Source, TableReader
@@ -168,12 +172,15 @@ class Snapshot:
         self._waste = 0
         """Grows by ``_DISCARD_COST`` with each discarded chunk, and shrinks by 1 with each read."""
         self._transaction = ""
+        self._removed: set[TableName] = set()
+        """The pending tables that the binlog has dropped or renamed."""
         self._reader: tuple[TableSchema, TableReader, Table, ChunkReader | None] | None = None
 
     def update(self, name: TableName, state: TableState | None) -> None:
         """Set the state of a table; None forgets it."""
         if state is None or state.phase is Phase.DONE:
             self.pending.pop(name, None)
+            self._removed.discard(name)
         else:
             self.pending[name] = state
 
@@ -200,6 +207,14 @@ class Snapshot:
         indexes = [names.index(column) for column in step.key]
         for images in event.images:
             step.changed.update(tuple(row[index] for index in indexes) for row in images if row is not None)
+
+    def note_statement(self, statement: Statement) -> None:
+        """Note DDL. Only that proves a table to be gone if the user may not see it."""
+        for name in list(self.pending) if statement.database else self.pending.keys() & statement.tables:
+            if may_remove(statement, name) and name not in statement.moves.values():
+                self._removed.add(name)
+            elif not statement.database:
+                self._removed.discard(name)
 
     def note_transaction(self, transaction: str) -> None:
         """Note the id of the transaction whose cascades come next."""
@@ -248,7 +263,9 @@ class Snapshot:
                 self._step = replace(step, end=self._source.log_end())
                 return
             elif step.names.isdisjoint(self._source.tables(self._selection)):
-                yield from (SnapshotStep(name, step.end, None) for name in sorted(step.names & self.pending.keys()))
+                names = sorted(step.names & self.pending.keys())
+                raise_for_errors(check_readable(self._source, set(names) - self._removed))
+                yield from (SnapshotStep(name, step.end, None) for name in names)
 
     def _prepare(self, position: Position) -> SnapshotStep | _Missing | None:
         name = next((name for name, state in self.pending.items() if state.phase is Phase.COPYING), None)

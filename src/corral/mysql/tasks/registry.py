@@ -106,7 +106,7 @@ class Registry:
         await self._ask(path)
 
     async def delete(self, name: str) -> None:
-        """Stop a task and forget it. The copied data stays."""
+        """Stop a task and forget it. The copied data stays, and so does its checkpoint at the target."""
         await self._zk.delete_tree(await self._find(name))
 
     async def start(self, name: str) -> None:

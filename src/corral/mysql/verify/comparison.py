@@ -11,16 +11,21 @@ from decimal import Decimal
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from pymysql.constants import ER
+
 from corral.mysql.binlog.json_documents import TypedJson
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.selection import Selection
 from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.servers import quoted
-from corral.mysql.sinks.database.checkpoints import read_complete_tables
+from corral.mysql.sinks.database.checkpoints import has_other_writers, read_marks, read_table_states
 from corral.mysql.source.database import Source
 from corral.mysql.source.json_types import JsonTypes, can_list_types
+from corral.mysql.source.privileges import check_readable, check_visibility, is_denied
+from corral.mysql.source.snapshot import Phase
 from corral.mysql.source.sorting import with_room_to_sort
+from corral.mysql.verify.indexes import compare_indexes
 from corral.mysql.verify.wider_types import find_normalizers, normalized
 from corral.system.backoff import Backoff
 from corral.system.clock import REAL_CLOCK, Clock
@@ -28,6 +33,7 @@ from corral.system.clock import REAL_CLOCK, Clock
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping
 
+    from corral.mysql.findings import Finding
     from corral.mysql.schema.selection import TableName
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.settings import TaskSettings
@@ -37,6 +43,8 @@ _ROWS: Final = 5000
 """Rows that are compared at once by their checksum."""
 _SHOWN: Final = 1000
 """Differences of a table that are looked at, at most."""
+_READINGS: Final = 8
+"""In an audit, a row differs if the source has one value in this many readings, and the target never has it."""
 _EXACT: Final = {
     # A text that is longer than max_allowed_packet would become NULL.
     **dict.fromkeys((Kind.STRING, Kind.JSON), "SHA2({}, 256)"),
@@ -66,10 +74,14 @@ class TableResult:
     """Whether there were so many differences that the rest was not compared."""
     problem: str | None = None
     """What is wrong with the table as a whole."""
+    is_undecided: bool = False
+    """Whether the problem is that the rows could not be compared."""
+    indexes: list[Finding] = field(default_factory=list)
+    """The indexes that only one side has."""
 
     @property
     def is_same(self) -> bool:
-        """Whether nothing differs."""
+        """Whether no row and no column differs."""
         return not (self.missing or self.added or self.changed or self.problem)
 
 
@@ -92,14 +104,17 @@ def compare(
             )
         for pattern in source.find_unmatched(settings.selection, names):
             log.warning("%s: nothing is compared for %s: the source shows no such table", settings.name, pattern)
+        for finding in check_visibility(source, settings.selection):
+            log.warning("%s: %s: %s", settings.name, finding.problem, finding.remedy)
         for name in names:
-            yield _Comparison(source, target, settings, name, report).run(patience_s)
+            result = _Comparison(source, target, settings, name, report).run(patience_s)
+            result.indexes = [] if result.problem else _compare_indexes(source, target, settings, name, patience_s)
+            yield result
         backoff = _polling(clock, patience_s)
         # A DROP TABLE may be on the way.
-        while (left := _without_source(source, target, settings)) and not backoff.expired:
+        while (left := list(_without_source(source, target, settings))) and not backoff.expired:
             clock.sleep(backoff.next())
-        for name in left:
-            yield TableResult(name, problem=f"the task has copied it, but {settings.source} sees no such table")
+        yield from left
     finally:
         source.close()
         target.close()
@@ -118,21 +133,70 @@ def compare_again(
             yield _Comparison(source, target, settings, name, lambda *_: None).run(patience_s)
 
 
+def audit_table(
+    source: Source, target: Source, settings: TaskSettings, name: TableName, catch_up: Callable[[], None]
+) -> str:
+    """How the rows of a copy differ from the source's, for its running task; empty if they do not.
+
+    Columns that only the target has, and rows of other tasks, do not count. Raises ReplicationError if the rows cannot
+    be compared now.
+
+    Args:
+        catch_up: returns when the task has committed all that the source has done up to the call.
+    """
+    if is_denied(source, name):
+        raise ReplicationError(f"{settings.source} lacks the privilege SELECT for it")
+    result = _Audit(source, target, settings, name, catch_up).run(0)
+    if result.is_same:
+        return ""
+    # DDL that was on the way makes the result void.
+    catch_up()
+    is_shared = has_other_writers(target.query, settings.name, settings.selection.target(name))
+    if result.is_undecided or (result.problem and is_shared):
+        raise ReplicationError(str(result.problem))
+    kinds = {
+        "missing": result.missing,
+        "changed": result.changed,
+        "only at the target": [] if is_shared else result.added,
+    }
+    return result.problem or ", ".join(
+        f"{len(keys)} rows are {kind} ({keys[0]})" for kind, keys in kinds.items() if keys
+    )
+
+
+def _compare_indexes(
+    source: Source, target: Source, settings: TaskSettings, name: TableName, patience_s: float
+) -> list[Finding]:
+    selection, backoff = settings.selection, _polling(source.clock, patience_s)
+    found = list(compare_indexes(source, target, selection, name, None))
+    while found:
+        mark = read_marks(target.query, settings.name, ER.TABLEACCESS_DENIED_ERROR).get(selection.target(name))
+        is_known = mark is not None and not mark.is_left and not source.sharing(selection, name)
+        found = list(compare_indexes(source, target, selection, name, mark if is_known else None))
+        # DDL may be on the way.
+        if backoff.expired or not any(finding.is_error for finding in found):
+            break
+        source.clock.sleep(backoff.next())
+    return found
+
+
 def _polling(clock: Clock, timeout_s: float) -> Backoff:
     return Backoff(0.1, 0.5, timeout_s=timeout_s, clock=clock.monotonic_s)
 
 
-def _without_source(source: Source, target: Source, settings: TaskSettings) -> list[TableName]:
-    """The copies whose tables the source has lost, or hides from the user. Other tables of the target are people's."""
+def _without_source(source: Source, target: Source, settings: TaskSettings) -> Iterator[TableResult]:
+    """The tables of the task that the source has lost, or hides from the user. Others at the target are people's."""
     selection = settings.selection
     names = set(source.tables(selection))
-    return [
-        name
-        for name in read_complete_tables(target.query, settings.name)
-        if selection.has(name)
-        and names.isdisjoint(selection.sources(selection.target(name)))
-        and target.schema(selection.target(name)) is not None
-    ]
+    for name, state in read_table_states(target.query, settings.name, ER.TABLEACCESS_DENIED_ERROR).items():
+        if not selection.has(name) or not names.isdisjoint(selection.sources(selection.target(name))):
+            continue
+        if state.phase is not Phase.DONE:
+            yield from (
+                TableResult(name, problem=f"{each.problem}: {each.remedy}") for each in check_readable(source, [name])
+            )
+        elif target.schema(selection.target(name)) is not None:
+            yield TableResult(name, problem=f"the task has copied it, but {settings.source} sees no such table")
 
 
 def _read_document(text: str | bytes, *, has_types: bool, is_written: bool) -> list[Any]:
@@ -145,9 +209,12 @@ def _read_document(text: str | bytes, *, has_types: bool, is_written: bool) -> l
         is_negative = digits[0] == "-" and not (is_written and digits == "-0")
         return Decimal(digits), has_types and digits.lstrip("-").isdigit() and digits != "-0", is_negative
 
-    return [
-        json.loads(text.marked if isinstance(text, TypedJson) else text, parse_int=read_number, parse_float=read_number)
-    ]
+    marked = text.marked if isinstance(text, TypedJson) else text
+    try:
+        return [json.loads(marked, parse_int=read_number, parse_float=read_number)]
+    except (ValueError, ArithmeticError, RecursionError):
+        # Such a value equals only the same text.
+        return [None, marked.encode(errors="surrogateescape") if isinstance(marked, str) else marked]
 
 
 def _is_negative_zero(value: Any) -> bool:
@@ -295,7 +362,13 @@ class _Comparison:
         try:
             return self._compare(patience_s)
         except _NotComparableError as error:
-            return TableResult(self._result.name, problem=str(error))
+            return TableResult(self._result.name, problem=str(error), is_undecided=True)
+        except (ValueError, ArithmeticError) as error:
+            return TableResult(self._result.name, problem=f"a value cannot be read: {error}", is_undecided=True)
+
+    def _compared_columns(self, copy: TableSchema, wanted: list[str]) -> TableSchema:
+        """The copy with the columns that must be those of the source."""
+        return copy
 
     def _compare(self, patience_s: float) -> TableResult:
         result = self._result
@@ -303,9 +376,11 @@ class _Comparison:
         second = self._servers[1].schema(self._selection.target(result.name))
         if first is None or second is None:
             result.problem = "it is not there any more" if first is None else "the target does not have it"
+            result.is_undecided = first is None
             return result
         names = self._selection.column_names(result.name)
         wanted = [names.get(column.name.lower(), column.name) for column in first.columns]
+        second = self._compared_columns(second, wanted)
         existing = [column.name for column in second.columns]
         if wanted != existing:
             result.problem = f"the columns are {', '.join(wanted)}; at the target {', '.join(existing)}"
@@ -333,8 +408,9 @@ class _Comparison:
         for ours, theirs in zip(first.columns, second.columns, strict=True):
             if ours.name in key and theirs.kind is Kind.STRING and ours.kind is not Kind.STRING:
                 # MySQL compares text with a number as two DOUBLEs, so a repair would meet other rows.
-                result.problem = f"its rows cannot be compared, because the key {ours.name} is text at the target"
-                return result
+                raise _NotComparableError(
+                    f"its rows cannot be compared, because the key {ours.name} is text at the target"
+                )
             if ours.binary_size and theirs.charset:
                 # Its bytes would be compared, and equal ones are not its text.
                 result.problem = f"the column {ours.name} is text at the target: use BINARY({ours.binary_size})"
@@ -376,7 +452,7 @@ class _Comparison:
         if key and not any(column.is_nullable for column in second.columns if column.name in second.key):
             self._compare_ranges(sides, patience_s, reads_all=has_types and not sums_have_types)
         elif documents and not sums_have_types:
-            result.problem = "it has no key by which rows with JSON could be compared on both sides"
+            raise _NotComparableError("it has no key by which rows with JSON could be compared on both sides")
         else:
             self._compare_whole(sides, patience_s)
         return result
@@ -452,9 +528,50 @@ class _Comparison:
                 break
             if suspects:
                 self._clock.sleep(backoff.next())
+        return self._classify({key: found[key] for key in suspects})
+
+    def _classify(self, found: Mapping[str, list[Any]]) -> dict[str, list[str]]:
+        """The list of the result to which each row belongs, by its rows on both sides."""
         result = self._result
         return {
             key: result.missing if not second else result.added if not first else result.changed
             for key, (first, second) in found.items()
-            if key in suspects
         }
+
+
+class _Audit(_Comparison):
+    """A comparison that waits for the task and not for a time. So no lag makes a difference of a change on its way."""
+
+    def __init__(
+        self, source: Source, target: Source, settings: TaskSettings, name: TableName, catch_up: Callable[[], None]
+    ) -> None:
+        super().__init__(source, target, settings, name, lambda *_: None)
+        self._catch_up = catch_up
+
+    def _compared_columns(self, copy: TableSchema, wanted: list[str]) -> TableSchema:
+        return replace(copy, columns=tuple(filter(None, map(copy.column, wanted))))
+
+    def _compare_whole(self, sides: tuple[_Side, _Side], patience_s: float) -> None:
+        readings = []
+        for _ in range(_READINGS):
+            ours, theirs = self._sums(sides, "TRUE")
+            readings.append(ours)
+            if theirs in readings[-2:]:
+                return
+            self._catch_up()
+        if len(set(readings)) > 1:
+            raise _NotComparableError("it has no key, and its rows change all the time")
+        self._result.problem = f"{ours[0]} rows, and {theirs[0]} at the target, are not the same"
+
+    def _look_again(
+        self, sides: tuple[_Side, _Side], suspects: dict[str, None], patience_s: float
+    ) -> dict[str, list[str]]:
+        found = {key: self._read(sides, key) for key in suspects}
+        for _ in range(_READINGS):
+            found = {key: rows for key, rows in found.items() if rows[0] != rows[1]}
+            if not found:
+                break
+            self._catch_up()
+            # The task writes a row that changes as a whole, or stops at a conflict.
+            found = {key: now for key, rows in found.items() if (now := self._read(sides, key))[0] == rows[0]}
+        return self._classify({key: rows for key, rows in found.items() if rows[0] != rows[1]})

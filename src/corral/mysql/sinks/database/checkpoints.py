@@ -18,6 +18,7 @@ from corral.mysql.errors import ReplacedError, check_version
 from corral.mysql.schema.selection import OWN_DATABASE, Selection, TableName
 from corral.mysql.servers import query, quoted, text_literal
 from corral.mysql.sinks.base import Checkpoint
+from corral.mysql.sinks.database.marks import Mark
 from corral.mysql.source.snapshot import Phase, TableState
 
 if TYPE_CHECKING:
@@ -49,6 +50,21 @@ _SELECTIONS_TABLE: Final = f"""CREATE TABLE IF NOT EXISTS {_SELECTIONS} (
     patterns LONGTEXT NOT NULL
 ) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COMMENT='{_COMMENT}{_VERSION}'"""
 """The tables and columns that the last run has followed. Targets of older versions lack the table."""
+_ORIGINS: Final = quoted(OWN_DATABASE, "origins")
+_ORIGINS_TABLE: Final = f"""CREATE TABLE IF NOT EXISTS {_ORIGINS} (
+    task VARCHAR(190) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin PRIMARY KEY,
+    start_at LONGTEXT NOT NULL
+) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COMMENT='{_COMMENT}{_VERSION}'"""
+"""See :attr:`Checkpoint.start_at`. Targets of older versions lack the table."""
+_MARKS: Final = quoted(OWN_DATABASE, "marks")
+_MARKS_TABLE: Final = f"""CREATE TABLE IF NOT EXISTS {_MARKS} (
+    task VARCHAR(190) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin,
+    target_schema VARCHAR(64) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin,
+    target_table VARCHAR(64) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin,
+    mark LONGTEXT NOT NULL,
+    PRIMARY KEY (task, target_schema, target_table)
+) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COMMENT='{_COMMENT}{_VERSION}'"""
+"""See :class:`Mark`. Targets of older versions lack the table."""
 DISPUTES: Final = TableName(OWN_DATABASE, "disputes")
 _DISPUTES_TABLE: Final = f"""CREATE TABLE IF NOT EXISTS {quoted(*DISPUTES)} (
     task VARCHAR(190) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin,
@@ -105,12 +121,53 @@ class PendingChange:
         return PendingChange(self.gtid, self.before) if self.gtid else None
 
 
-def read_complete_tables(run: Callable[[str], Any], task: str) -> list[TableName]:
-    """The tables of the source that a task has at the target; none if it has not begun, or the user may not know."""
-    where = f"task = {text_literal(task)} AND state = {text_literal(Phase.DONE.value)}"
-    select = f"SELECT source_schema, source_table FROM {_COPIES} WHERE {where} ORDER BY 1, 2"
-    rows = _select(run, select, ER.TABLEACCESS_DENIED_ERROR)
-    return [TableName(schema.decode(), table.decode()) for schema, table in rows]
+def read_checkpoint(run: Callable[[str], Any], task: str) -> Checkpoint:
+    """What a task has committed; an empty checkpoint if it has not begun. This does not fence its runner."""
+    where = f"WHERE task = {text_literal(task)}"
+
+    def read(column: str, table: str) -> Any:
+        return next((value.decode() for (value,) in _select(run, f"SELECT {column} FROM {table} {where}")), None)
+
+    return Checkpoint(
+        _read_all_positions(run, task).get(task),
+        read_table_states(run, task),
+        patterns=json.loads(read("patterns", _SELECTIONS) or "null"),
+        where=json.loads(read("conditions", _FILTERS) or "{}"),
+        start_at=read("start_at", _ORIGINS),
+    )
+
+
+def read_commit_time(run: Callable[[str], Any], task: str) -> int:
+    """When a task has committed last, in seconds since 1970 by the target's clock."""
+    rows = _select(run, f"SELECT FLOOR(UNIX_TIMESTAMP(changed)) FROM {_TASKS} WHERE name = {text_literal(task)}")
+    return int(rows[0][0]) if rows else 0
+
+
+def read_table_states(run: Callable[[str], Any], task: str, *tolerated: int) -> dict[TableName, TableState]:
+    """How far a task has copied each table of the source; empty after one of the ``tolerated`` errors."""
+    columns = "source_schema, source_table, state, rest, copied"
+    rows = _select(run, f"SELECT {columns} FROM {_COPIES} WHERE task = {text_literal(task)} ORDER BY 1, 2", *tolerated)
+    return {
+        TableName(schema.decode(), table.decode()): TableState(
+            Phase(state.decode()), rest and rest.decode(), int(copied)
+        )
+        for schema, table, state, rest, copied in rows
+    }
+
+
+def read_marks(run: Callable[[str], Any], task: str, *tolerated: int) -> dict[TableName, Mark]:
+    """The marks of a task by the tables of the target; empty after one of the ``tolerated`` errors."""
+    select = f"SELECT target_schema, target_table, mark FROM {_MARKS} WHERE task = {text_literal(task)}"
+    return {
+        TableName(schema.decode(), table.decode()): Mark.from_json(mark)
+        for schema, table, mark in _select(run, select, *tolerated)
+    }
+
+
+def has_other_writers(run: Callable[[str], Any], task: str, table: TableName) -> bool:
+    """Whether another task also copies rows into a table of the target."""
+    where = "task <> {} AND target_schema = {} AND target_table = {}".format(*map(text_literal, (task, *table)))
+    return any(not Mark.from_json(mark).is_left for (mark,) in _select(run, f"SELECT mark FROM {_MARKS} WHERE {where}"))
 
 
 def read_positions(run: Callable[[str], Any], table: TableName) -> dict[str, Position]:
@@ -132,20 +189,28 @@ def read_copying_tasks(run: Callable[[str], Any], table: TableName) -> set[str]:
     return {task.decode() for (task,) in _select(run, f"SELECT task FROM {_COPIES} WHERE {where}")}
 
 
-def _read_all_positions(run: Callable[[str], Any]) -> dict[str, Position]:
+def _read_all_positions(run: Callable[[str], Any], task: str | None = None) -> dict[str, Position]:
+    where = "" if task is None else f" WHERE name = {text_literal(task)}"
     # In one statement, so that the identity is that of the position's file.
-    rows = _select(run, f"SELECT name, position, identity FROM {_TASKS} LEFT JOIN {_BINLOGS} ON task = name")
+    rows = _select(run, f"SELECT name, position, identity FROM {_TASKS} LEFT JOIN {_BINLOGS} ON task = name{where}")
     return {
         name.decode(): Position.from_json(position).with_file_identity((identity or b"").decode())
-        for name, position, identity in rows or _select(run, f"SELECT name, position, NULL FROM {_TASKS}")
+        for name, position, identity in rows or _select(run, f"SELECT name, position, NULL FROM {_TASKS}{where}")
         if position
     }
 
 
-def selection_of(patterns: list[list[str]]) -> Selection:
-    """The tables and columns that a run with these :attr:`TaskSettings.patterns` has copied."""
+def selection_of(patterns: list[list[str]], now: Selection | None = None) -> Selection:
+    """The tables and columns that a run with these :attr:`TaskSettings.patterns` has copied.
+
+    Earlier versions have not stored ``rename``. Then it is that of ``now``.
+    """
     include, exclude, hidden = map(tuple, patterns[:3])
-    return Selection(include, exclude, hidden=hidden)
+    known = now.renamed if now else {}
+    # A name may have the separator, too.
+    pairs = {f"{old}={new}": (old, new) for old, new in known.items()}
+    renamed = dict(pairs.get(each) or each.partition("=")[::2] for each in patterns[3]) if patterns[3:] else known
+    return Selection(include, exclude, renamed, hidden)
 
 
 def _select(run: Callable[[str], Any], statement: str, *tolerated: int) -> Any:
@@ -167,7 +232,9 @@ class CheckpointStore:
         self._lock = f"'corral {hashlib.sha256(task.encode()).hexdigest()[:40]}'"
         self._has_locks = True
         self._runner = 0
-        self._file_identity = ""
+        self._file_identity: str | None = None
+        self.committed_s = 0
+        """When the previous runner has committed last, by the target's clock."""
 
     @property
     def runner(self) -> int:
@@ -196,14 +263,18 @@ class CheckpointStore:
             query(connection, _BINLOGS_TABLE)
         if b"selections" not in comments:
             query(connection, _SELECTIONS_TABLE)
+        if b"origins" not in comments:
+            query(connection, _ORIGINS_TABLE)
+        if b"marks" not in comments:
+            query(connection, _MARKS_TABLE)
         if is_two_way and b"disputes" not in comments:
             query(connection, _DISPUTES_TABLE)
         if has_filters and b"filters" not in comments:
             query(connection, _FILTERS_TABLE)
         query(connection, f"INSERT IGNORE INTO {_TASKS} (name, runner) VALUES ({self._task}, 0)")
         query(connection, "BEGIN")
-        ((runner, position, pending),) = query(
-            connection, f"SELECT runner, position, pending FROM {_TASKS} WHERE name = {self._task} FOR UPDATE"
+        ((runner, pending),) = query(
+            connection, f"SELECT runner, pending FROM {_TASKS} WHERE name = {self._task} FOR UPDATE"
         )
         self._runner = int(runner) + 1
         query(connection, f"UPDATE {_TASKS} SET runner = {self._runner} WHERE name = {self._task}")
@@ -211,22 +282,9 @@ class CheckpointStore:
         # A server finishes DDL even if the client has disconnected. Until then, the tables look unchanged.
         # In one statement, so that a process that stands still does not keep the lock.
         self._wait(connection, f"IF(GET_LOCK({self._lock}, 3600), RELEASE_LOCK({self._lock}), 0)")
-        tables = {
-            TableName(schema.decode(), table.decode()): TableState(
-                Phase(state.decode()), rest and rest.decode(), int(copied)
-            )
-            for schema, table, state, rest, copied in query(
-                connection,
-                f"SELECT source_schema, source_table, state, rest, copied FROM {_COPIES} WHERE task = {self._task}",
-            )
-        }
-        select = f"SELECT conditions FROM {_FILTERS} WHERE task = {self._task}"
-        filters = query(connection, select) if b"filters" in comments else ()
-        where = json.loads(filters[0][0]) if filters else {}
-        binlogs = query(connection, f"SELECT identity FROM {_BINLOGS} WHERE task = {self._task}")
-        self._file_identity = binlogs[0][0].decode() if binlogs else ""
-        position = position and Position.from_json(position).with_file_identity(self._file_identity)
-        checkpoint = Checkpoint(position, tables, where=where)
+        checkpoint = read_checkpoint(partial(query, connection), self._name)
+        self.committed_s = read_commit_time(partial(query, connection), self._name)
+        self._file_identity = checkpoint.position.file_identity if checkpoint.position else None
         return checkpoint, pending and PendingChange(**json.loads(pending))
 
     def begin_schema_change(self, connection: Connection[Any]) -> None:
@@ -251,7 +309,7 @@ class CheckpointStore:
 
     def read_position(self, connection: Connection[Any]) -> Position | None:
         """What the last commit has stored; None before the first start."""
-        return _read_all_positions(partial(query, connection)).get(self._name)
+        return _read_all_positions(partial(query, connection), self._name).get(self._name)
 
     def read_patterns(self, connection: Connection[Any]) -> list[list[str]] | None:
         """Which tables and columns the last run has followed; None if it has not told."""
@@ -296,6 +354,17 @@ class CheckpointStore:
             f"REPLACE INTO {_COPIES} (task, source_schema, source_table, state, rest, copied)"
             f" VALUES ({key}, '{state.phase.value}', {rest}, {state.copied})"
         ).encode()
+
+    def table_mark_statement(self, table: TableName, mark: str | None) -> bytes:
+        """The statement that stores the mark of a table of the target, or removes it."""
+        key = f"{self._task}, {text_literal(table.schema)}, {text_literal(table.table)}"
+        if mark is None:
+            return f"DELETE FROM {_MARKS} WHERE (task, target_schema, target_table) = ({key})".encode()
+        return f"REPLACE INTO {_MARKS} VALUES ({key}, {text_literal(mark)})".encode()
+
+    def origin_statement(self, start_at: str) -> bytes:
+        """The statement that stores :attr:`Checkpoint.start_at`."""
+        return f"REPLACE INTO {_ORIGINS} VALUES ({self._task}, {text_literal(start_at)})".encode()
 
     def filters_statement(self, where: Mapping[str, str]) -> bytes:
         """The statement that stores the filters on values."""

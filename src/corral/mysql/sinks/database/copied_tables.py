@@ -3,24 +3,32 @@
 from __future__ import annotations
 
 import logging
+import zlib
 from enum import Enum
 from typing import TYPE_CHECKING, Final
 
 from corral.mysql.binlog.tables import Kind
-from corral.mysql.errors import ReplicationError
+from corral.mysql.errors import RefusedChangeError, ReplicationError
+from corral.mysql.findings import raise_for_errors, some
 from corral.mysql.schema.changes import parse_statement
+from corral.mysql.schema.selection import OWN_DATABASE, TableName
+from corral.mysql.schema.shapes import is_index, part_name, read_target_shape
 from corral.mysql.servers import quoted, text_literal
 from corral.mysql.sinks.database.checkpoints import selection_of
 from corral.mysql.sinks.database.implied_clauses import ImpliedClauses
+from corral.mysql.sinks.database.marks import has_rows, read_update_times
+from corral.mysql.sinks.database.ownership import EMPTIED, Change, check_taken_tables
 from corral.mysql.sinks.database.row_statements import hidden_value
 from corral.mysql.source.snapshot import Phase, TableState
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Collection, Mapping
 
     from corral.mysql.schema.changes import Statement
-    from corral.mysql.schema.selection import Selection, TableName
+    from corral.mysql.schema.selection import Selection
+    from corral.mysql.sinks.database.ownership import Sighting
     from corral.mysql.sinks.database.table_adjustments import TableAdjustments
+    from corral.mysql.sinks.database.table_watch import TableWatch
     from corral.mysql.sinks.database.target import Target
     from corral.mysql.source.database import Source
     from corral.mysql.source.snapshot import Snapshot
@@ -41,16 +49,29 @@ class Treatment(Enum):
     """The table is copied later."""
 
 
-def _has_rows(server: Source | Target, name: TableName) -> bool:
-    return bool(server.query(f"SELECT 1 FROM {quoted(*name)} LIMIT 1"))
-
-
 class CopiedTables:
-    """Creates and drops tables for the snapshot, and stores each table's state at the target."""
+    """Creates and drops tables for the snapshot, and stores each table's state at the target.
+
+    Args:
+        fills_empty: an empty table that a person has prepared gets a snapshot without a request.
+        fills_emptied: so does a copy that others have emptied. Otherwise it is compared with the source.
+    """
 
     def __init__(
-        self, source: Source, target: Target, selection: Selection, snapshot: Snapshot, adjustments: TableAdjustments
+        self,
+        source: Source,
+        target: Target,
+        selection: Selection,
+        snapshot: Snapshot,
+        adjustments: TableAdjustments,
+        watch: TableWatch,
+        *,
+        fills_empty: bool,
+        fills_emptied: bool,
     ) -> None:
+        self.watch = watch
+        self._fills_empty = fills_empty
+        self._fills_emptied = fills_emptied
         self._source = source
         self._target = target
         self._selection = selection
@@ -99,55 +120,153 @@ class CopiedTables:
 
     # Which tables came from the source. A change is stored with the next commit, unless a method says otherwise.
 
-    def reconcile(self, patterns: list[list[str]], *, fills_empty: bool) -> None:
+    def reconcile(self, patterns: list[list[str]], doubt: str = "", *, is_trusted: bool = False) -> None:
         """At the start of a run: compare with the settings and with the tables that the target has. This commits.
 
-        With ``fills_empty``, an empty table that a person has prepared for a newly included one gets a snapshot, and
-        so does a table with other hidden columns. Raises ReplicationError for a newly included table that has rows.
+        Raises ReplicationError if the settings lead to a table whose rows have missed changes.
+
+        Args:
+            doubt: why no table is known to belong to the checkpoint, if that is so.
+            is_trusted: a person has chosen the position, and so vouches for the tables.
         """
-        for name, state in list(self._pending.items()):
-            if not self._selection.has(name):
-                self.forget(name)
-            elif state.phase is Phase.CREATING:
-                self.drop(name)
-        candidates = [name for name in self._source.tables(self._selection) if name not in self._pending]
-        targets = {name: self._selection.target(name) for name in (*self._complete, *candidates)}
-        existing = self._target.existing(targets.values())
-        for name in [name for name in self._complete if targets[name] not in existing or not self._selection.has(name)]:
-            self.forget(name)
-        stored = self._target.stored_patterns() if fills_empty else None
-        before = selection_of(stored) if stored else self._selection
-        for name in candidates:
-            if targets[name] not in existing or name in self._complete:
-                continue
-            if not fills_empty:
-                self.adopt(name)
-            elif not _has_rows(self._target, targets[name]):
-                (self.add if _has_rows(self._source, name) else self.adopt)(name)
-            elif before.has(name):
-                self.adopt(name)
-            else:
-                # It has missed the changes up to now.
-                raise ReplicationError(
-                    f"{name} is newly included, and the target has rows in {targets[name]}: drop or empty the table,"
-                    " or start the task once with first_copy = false if both sides are the same now"
-                )
-        if before.hidden != self._selection.hidden:
+        stored = self._target.stored_patterns()
+        before = selection_of(stored, self._selection) if stored else self._selection
+        names = self._source.tables(self._selection)
+        known = [*self._complete, *self._pending]
+        seen = self.watch.look([*names, *filter(self._selection.has, known)]) if self.watch.is_active else {}
+        if self._fills_empty:
+            marks, others = dict(self._target.marks.items()), [name for name in names if name not in self._pending]
+            raise_for_errors(check_taken_tables(others, self._complete, before, self._selection, marks, seen))
+        if not is_trusted:
+            self.watch.refuse_reloaded(list(filter(self._selection.has, self._begun())), seen)
+        moved = self._leave_tables(known, before)
+        taken = self._take_tables([name for name in names if name not in self._pending], seen)
+        self._inspect_at_start(seen, doubt, is_trusted=is_trusted)
+        for name in () if is_trusted or not stored else sorted({*taken, *moved}):
+            # With first_copy = false, a person says that a newly included table is right.
+            if before.has(name) and not self.has(name):
+                self.watch.doubt(name, "rename has changed" if name in moved else "the task has not copied it")
+        for name in self._complete.intersection(before.with_column_names()):
+            self._target.commit()
+            self._adjustments.name_columns(name, before.column_names(name))
+        if self._fills_empty and before.hidden != self._selection.hidden:
             self._discard_with_other_hidden_columns(before)
-        elif fills_empty and not stored:
+        elif self._fills_empty and not stored:
             self._warn_of_hidden_values()
         self._target.store_patterns(patterns)
         self._target.commit()
         self._adjustments.adjust_all(self._complete)
+        self.watch.stamp(self._complete)
+
+    def _leave_tables(self, names: list[TableName], before: Selection) -> set[TableName]:
+        """Forget the copies that the settings no longer lead to. Returns the tables that have another one now."""
+        selection = self._selection
+        moved = {name for name in names if selection.has(name) and before.target(name) != selection.target(name)}
+        leaving = [name for name in names if name in moved or not selection.has(name)]
+        in_use = {selection.target(name) for name in set(names).difference(leaving)}
+        for name in set(self._pending).difference(leaving):
+            if self._pending[name].phase is Phase.CREATING:
+                self.drop(name)
+        self.watch.leave({before.target(name): name for name in leaving if before.target(name) not in in_use})
+        for name in leaving:
+            self._note(name, TableState() if name in moved and name in self._pending else None)
+        return moved
+
+    def _take_tables(self, names: list[TableName], seen: Mapping[TableName, Sighting]) -> list[TableName]:
+        """Register or fill the tables that the target has and the task has not made. Returns the registered ones."""
+        targets = {name: self._selection.target(name) for name in (*self._complete, *names)}
+        existing = self._target.existing(targets.values())
+        for name in [name for name in self._complete if targets[name] not in existing]:
+            self.forget(name)
+            self.watch.store(name, None)
+        others = [name for name in names if targets[name] in existing and name not in self._complete]
+        for name in others:
+            sighting = seen.get(targets[name])
+            if self._fills_empty and sighting and not sighting.has_rows and has_rows(self._source.query, name):
+                self.add(name)
+            else:
+                self.adopt(name)
+        return [name for name in others if name in self._complete]
+
+    def follow_opposite_ddl(self) -> None:
+        """In a two-way task: look for new and lost tables after DDL that the target ran first. This commits."""
+        self._take_tables([name for name in self._source.tables(self._selection) if name not in self._pending], {})
+        self._target.commit()
+        self._adjustments.adjust_all(self._complete)
+
+    def _begun(self) -> list[TableName]:
+        """The tables of which the target has some or all rows."""
+        return sorted((*self._complete, *(name for name, each in self._pending.items() if each.phase is Phase.COPYING)))
+
+    def _inspect_at_start(self, seen: Mapping[TableName, Sighting], doubt: str, *, is_trusted: bool) -> None:
+        watch, target = self.watch, self._selection.target
+        for name in self._begun() if watch.is_active else ():
+            if target(name) not in seen and name in self._pending:
+                self._note(name, TableState())
+        names = [name for name in self._begun() if target(name) in seen]
+        unmarked = {name for name in names if watch.mark(name) is None}
+        for name in unmarked:
+            watch.take(name, is_made=False, seen=seen[target(name)])
+        if is_trusted:
+            # No position explains an empty table while the source has rows, and a snapshot is right at any position.
+            self.inspect(names if self._fills_emptied else (), seen)
+            watch.stamp(names)
+            for name in names:
+                watch.trust(name)
+            return
+        written_s, committed_s = (
+            read_update_times(self._target.query, set(map(target, names))),
+            self._target.committed_s,
+        )
+        for name in names:
+            is_written = written_s.get(target(name), 0) > committed_s
+            if doubt:
+                watch.doubt(name, doubt)
+            elif is_written and (schema := self._target.tables.schema(target(name))) and not schema.key:
+                # With a key, a change that meets another row is a conflict, and a repair is possible.
+                watch.doubt(name, "others have written to it while the task did not run")
+        recent = {name for name in names if written_s.get(target(name), 0) >= committed_s}
+        self.inspect(names, seen, names if doubt else unmarked | recent)
+
+    def inspect(
+        self,
+        names: Collection[TableName] | None = None,
+        seen: Mapping[TableName, Sighting] | None = None,
+        suspects: Collection[TableName] = (),
+    ) -> None:
+        """Fill the tables that others have emptied, and doubt those that they have replaced.
+
+        ``suspects`` may have been emptied, although their marks do not show that.
+        """
+        names = [name for name in (self._begun() if names is None else names) if self.watch.mark(name)]
+        seen = self.watch.look(names) if seen is None else seen
+        changes = self.watch.inspect(names, seen)
+        for name in names:
+            sighting = seen.get(self._selection.target(name))
+            if sighting is None or sighting.has_rows or not (name in changes or name in suspects):
+                continue
+            is_emptied = changes.get(name) is Change.EMPTIED
+            if not self._fills_emptied or self._source.sharing(self._selection, name):
+                if is_emptied:
+                    self.watch.doubt(name, EMPTIED)
+            elif is_emptied or (self._source.schema(name) and has_rows(self._source.query, name)):
+                self._fill_again(name)
+
+    def _fill_again(self, name: TableName) -> None:
+        log.warning("%s gets a new snapshot, because it is empty at the target", name)
+        self._snapshot.interrupt([name])
+        self._note(name, TableState())
+        self.watch.trust(name)
+        for child in self._source.foreign_keys(self._selection).reachable(name) & self._complete:
+            self.watch.doubt(child, f"emptying {name} at the target may have changed it through a foreign key")
 
     def _discard_with_other_hidden_columns(self, before: Selection) -> None:
-        begun = [name for name, state in self._pending.items() if state.phase is Phase.COPYING]
-        for name in sorted((*self._complete, *begun)):
+        for name in self._begun():
             columns = self.columns(name)
             if before.hidden_columns(name, columns) != self._selection.hidden_columns(name, columns):
                 self.refuse_shared_snapshot(name, "other columns are hidden")
                 log.warning("%s is copied again, because other columns are hidden", name)
-                self.discard(name)
+                self.discard(name, "other columns are hidden")
 
     def _warn_of_hidden_values(self) -> None:
         """The first release has not stored ``hide``. The values may be the target's own, so they are left there."""
@@ -202,8 +321,13 @@ class CopiedTables:
         """Note that a table is gone."""
         self._note(name, None)
 
-    def discard(self, name: TableName) -> None:
-        """Drop a table at the target, and copy it again if the source has it. This commits."""
+    def discard(self, name: TableName, reason: str | None) -> None:
+        """Drop a table at the target, and copy it again if the source has it. This commits.
+
+        Raises ReplicationError if the target has columns of its own. Without a ``reason``, they are dropped, too: a
+        person has asked for it, or the source has removed the table.
+        """
+        self._keep_own_parts(name, reason)
         self.store(name, TableState(Phase.CREATING))
         # Its changes are skipped from now on, so its old rows would block deletes in its parents.
         self.drop(name)
@@ -211,11 +335,74 @@ class CopiedTables:
     def restart(self, name: TableName, reason: str) -> None:
         """As :meth:`discard`, within a transaction."""
         self.refuse_shared_snapshot(name, reason)
+        self._keep_own_parts(name, reason)
         log.warning("%s is copied again, because %s", name, reason)
         self._snapshot.interrupt([name])
         self._snapshot.unchunked.add(name)
         self._target.delete_all(self._selection.target(name))
         self._note(name, TableState(Phase.CREATING))
+
+    def _keep_own_parts(self, name: TableName, reason: str | None) -> None:
+        parts = self.watch.own_parts(name)
+        if reason is None and parts:
+            log.warning("%s is dropped with what only the target has: %s", self._selection.target(name), some(parts))
+        elif reason is not None:
+            self.refuse_loss(name, reason)
+        self.watch.note_discarded(name, {} if reason is None else parts)
+
+    def _own_columns(self, name: TableName, apart_from: Collection[str] = ()) -> list[str]:
+        """The columns with values that only the target has."""
+        schema = self._target.tables.schema(self._selection.target(name)) if self.is_complete(name) else None
+        stored = {column.name.lower() for column in schema.columns if not column.is_generated} if schema else set()
+        parts = [part for part in self.watch.own_parts(name) if part not in apart_from] if stored else []
+        return [part_name(part) for part in parts if not is_index(part) and part_name(part) in stored]
+
+    def pass_own_parts(self, name: TableName, successor: TableName | None) -> dict[str, str]:
+        """Prepare for another table to take this one's name. ``successor`` is None if it comes from a snapshot.
+
+        Returns the own indexes that a snapshot must add. Raises ReplicationError if own values would be left behind.
+        """
+        shape = read_target_shape(self._target.query, self._selection, successor) if successor else {}
+        self.refuse_loss(name, "another table takes its name at the source", shape)
+        parts = {part: text for part, text in self.watch.own_parts(name).items() if part not in shape}
+        if successor is None:
+            return parts
+        self._add_own_parts(successor, parts)
+        self.watch.note_own_parts(successor)
+        return {}
+
+    def refuse_loss(self, name: TableName, reason: str, apart_from: Collection[str] = ()) -> None:
+        """Raises ReplicationError if a new snapshot would remove values that only the target has."""
+        if columns := self._own_columns(name, apart_from):
+            raise ReplicationError(
+                f"the copy of {name} must be replaced, because {reason}. That would remove the values that only the"
+                f" target has, in {some(columns)}: save them, drop these columns from"
+                f" {self._selection.target(name)}, and start the task again."
+                " Or make the change there, and `task skip` the transaction if there is one"
+            )
+
+    def can_copy_again(self, name: TableName) -> bool:
+        """Whether a new snapshot of a table would lose nothing."""
+        return self.watch.is_active and not self._source.sharing(self._selection, name) and not self._own_columns(name)
+
+    def can_create(self, name: TableName) -> bool:
+        """Whether the target takes the definition that a table has at the source now. There must be no transaction."""
+        schema = self._source.schema(name)
+        definition = schema and self._source.definition(schema)
+        if not definition:
+            # The binlog will drop or rename it.
+            return True
+        trial = TableName(OWN_DATABASE, f"trial_{zlib.crc32(str(self._selection.target(name)).encode()):08x}")
+        statement = parse_statement(definition, name.schema)
+        text = self._implied.for_table(statement).replace(quoted(*self._selection.target(name)), quoted(*trial), 1)
+        drop = f"DROP TABLE IF EXISTS {quoted(*trial)}"
+        self._target.change_schema(drop)
+        try:
+            self._target.change_schema(text)
+        except RefusedChangeError:
+            return False
+        self._target.change_schema(drop)
+        return True
 
     def refuse_shared_snapshot(self, name: TableName, reason: str) -> None:
         """Raises ReplicationError if other tables have rows in the same copy, which a snapshot would remove."""
@@ -242,7 +429,7 @@ class CopiedTables:
             state = self._pending.get(name)
             if state is not None and state.phase is Phase.COPYING:
                 log.info("%s has changed during its snapshot, which begins again", name)
-                self.discard(name)
+                self.discard(name, "it has changed during its snapshot")
             elif state is not None and state.phase is Phase.CREATING:
                 # Another table may get its name.
                 self.drop(name)
@@ -281,8 +468,9 @@ class CopiedTables:
         target = self._selection.target(name)
         if self._pending[name].phase is Phase.CREATING:
             self.drop(name)
-        if self._target.tables.schema(target) is not None:
-            if _has_rows(self._target, target):
+        is_prepared = self._target.tables.schema(target) is not None
+        if is_prepared:
+            if has_rows(self._target.query, target):
                 raise ReplicationError(f"the target has rows in {target}: empty the table, or set first_copy = false")
             self._target.tables.refuse_other_types(self._source, name)
         else:
@@ -297,7 +485,19 @@ class CopiedTables:
                 self.store(name, TableState())
                 raise
         self._adjustments.adjust(name)
+        if not is_prepared and (mark := self.watch.mark(name)):
+            self._add_own_parts(name, mark.carried)
+        self.watch.take(name, is_made=not is_prepared)
         log.info("the snapshot of %s begins", name)
+
+    def _add_own_parts(self, name: TableName, parts: Mapping[str, str]) -> None:
+        """Give a new table the columns and indexes that a person had added to the one before."""
+        table = self._selection.target(name)
+        for part, definition in parts.items():
+            try:
+                self._target.change_schema(f"ALTER TABLE {quoted(*table)} ADD {definition}")
+            except RefusedChangeError as error:
+                log.warning("%s has lost its own %s: %s", table, part, error)
 
     def _note(self, name: TableName, state: TableState | None) -> None:
         self._complete.discard(name)
@@ -309,6 +509,12 @@ class CopiedTables:
     def store(self, name: TableName, state: TableState | None) -> None:
         """Commit a table's state with the rows before it. The next chunk is read while one is committed."""
         self._note(name, state)
+        if state is None:
+            self.watch.store(name, None)
+        elif state.copied:
+            self.watch.note_copied(name)
+        if not self._pending:
+            self.watch.add_ids()
         if state is not None and state.phase is Phase.COPYING:
             self._target.commit_soon()
         else:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from corral.mysql.schema.changes import Action
 from corral.mysql.schema.column_clauses import alter_clauses, column_changes, created_columns
 from corral.mysql.schema.column_types import charset_name
-from corral.mysql.schema.dialects import translated
+from corral.mysql.schema.dialects import parenthesized_default, translated
 from corral.mysql.schema.statement_tokens import read_tokens, replaced
 from corral.mysql.servers import quoted, text_literal
 
@@ -39,6 +39,9 @@ class ImpliedClauses:
             for scope in _scopes(statement):
                 edits += _collations(scope, self._differing_defaults(utf8mb4))
             edits += [*self._inherited_collation(statement), *self._referenced_columns(statement)]
+            target = self._target.server
+            if self._source.server.is_mariadb and not target.is_mariadb and target.number >= (8, 0, 13):
+                edits += [edit for column in _columns(statement) for edit in parenthesized_default(column[1:])]
         return statement.with_names(self._selection.target, self._selection.column_names, edits)
 
     def for_database(self, statement: Statement, of_server: int | None, utf8mb4: int | None) -> str:

@@ -7,21 +7,26 @@ import logging
 import re
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-import pymysql
+from pymysql.constants import ER
 
-from corral.mysql.errors import ReplicationError
+from corral.mysql.errors import RefusedChangeError, ReplicationError
+from corral.mysql.findings import raise_for_errors
 from corral.mysql.schema.changes import Action
 from corral.mysql.schema.definitions import show_create_table
 from corral.mysql.schema.selection import TableName
+from corral.mysql.schema.shapes import part_name
 from corral.mysql.servers import quoted, text_literal
 from corral.mysql.sinks.database.checkpoints import PendingChange
 from corral.mysql.sinks.database.implied_clauses import ImpliedClauses
 from corral.mysql.sinks.database.index_names import with_index_names
+from corral.mysql.sinks.database.marks import read_table_ids
 from corral.mysql.sinks.database.session_settings import session_settings
 from corral.mysql.sinks.database.unrepeatable import UnrepeatableChanges
+from corral.mysql.source.later_changes import LaterTables
+from corral.mysql.source.privileges import check_readable, is_denied
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Sequence
 
     from corral.mysql.binlog.events import Query, Session
     from corral.mysql.schema.changes import Statement
@@ -35,6 +40,14 @@ if TYPE_CHECKING:
 _COPIED_ROWS: Final = re.compile(r"\s+START\s+TRANSACTION\s*$", re.IGNORECASE)
 """What MySQL adds to the log of CREATE TABLE ... SELECT. The rows follow."""
 _AUTO_INCREMENT: Final = re.compile(rb" AUTO_INCREMENT=\d+")
+_OF_INDEX_NAMES: Final = (ER.DUP_KEYNAME, ER.CANT_DROP_FIELD_OR_KEY, ER.KEY_DOES_NOT_EXITS, 1553)
+"""The errors after which indexes may have other names at the target. 1553: a foreign key needs the index."""
+_OF_THE_TARGET: Final = (
+    *(ER.DBACCESS_DENIED_ERROR, ER.TABLEACCESS_DENIED_ERROR, ER.COLUMNACCESS_DENIED_ERROR),
+    *(ER.SPECIFIC_ACCESS_DENIED_ERROR, 1290, ER.DISK_FULL, ER.RECORD_FILE_FULL, ER.GET_ERRNO),
+    *(ER.TABLE_EXISTS_ERROR, ER.NO_SUCH_TABLE, ER.DUP_FIELDNAME, ER.DUP_ENTRY, 1649),
+)
+"""The errors for privileges, read_only (1290), space, changes by others, and a locale (1649). No snapshot helps."""
 
 log = logging.getLogger("corral.replicator")
 
@@ -156,7 +169,9 @@ class SchemaApplier:
             return
         # A crash of the target in CREATE OR REPLACE can leave no table.
         is_half_done = bool(statement.losing_rows) and self._target.tables.schema(self._selection.target(name)) is None
-        self._run(self._text(change), change, [name], may_be_done=not is_half_done)
+        if reason := self._try(change, [name], may_be_done=not is_half_done):
+            self._copy_again(name, reason)
+            return
         self._finish(name, likes[0] if likes else name)
 
     def _alter_table(self, change: _Change) -> None:
@@ -164,15 +179,46 @@ class SchemaApplier:
         reason = self._why_unrepeatable(change) if self._tables.is_complete(name) else "the target does not have it"
         if change.statement.converts(self._selection.condition(name)):
             reason = "the values in its filter may have changed"
-        if reason is not None:
+        if reason := reason or self._try(change, [name]):
             self._copy_again(name, reason)
             return
-        self._run(self._text(change), change, [name])
         self._finish(name, name)
 
     def _why_unrepeatable(self, change: _Change) -> str | None:
-        reason = self._unrepeatable.of_alter(change.statement, change.settings)
-        return reason or self._implied.why_other_collation(change.statement)
+        statement, name = change.statement, change.statement.tables[0]
+        reason = self._unrepeatable.of_alter(statement, change.settings) or self._implied.why_other_collation(statement)
+        if reason or self._is_repeated(change):
+            return reason
+        reason = self._unrepeatable.of_other_make(statement, change.session)
+        if reason and not (self._tables.can_copy_again(name) and self._tables.can_create(statement.tables[-1])):
+            # Most such statements do give the same values, so a comparison is better than a stop.
+            log.warning("%s cannot be copied again, although %s", name, reason)
+            self._tables.watch.doubt(name, reason)
+            return None
+        return reason
+
+    def _try(self, change: _Change, names: Sequence[TableName], *, may_be_done: bool = True) -> str | None:
+        """Run the statement. If the target refuses it and a snapshot can take its place, returns the reason."""
+        try:
+            self._run(self._text(change), change, names, may_be_done=may_be_done)
+        except RefusedChangeError as error:
+            if not self._is_avoidable(error, change.statement):
+                raise
+            return str(error)
+        return None
+
+    def _is_avoidable(self, error: RefusedChangeError, statement: Statement) -> bool:
+        """Whether the target refuses only this statement, and takes the table that it has made at the source."""
+        name, servers = statement.tables[0], (self._source.server, self._target.server)
+        mark = self._tables.watch.mark(name)
+        if mark is not None:
+            named = {token.name.lower() for token in statement.tokens}
+            if not named.isdisjoint(map(part_name, (*mark.own, *mark.dropped))):
+                return False
+        has_other_dialect = len({(each.is_mariadb, each.number[:2]) for each in servers}) > 1
+        if error.code in _OF_THE_TARGET or not (has_other_dialect or error.code in _OF_INDEX_NAMES):
+            return False
+        return self._tables.can_copy_again(name) and self._tables.can_create(statement.tables[-1])
 
     def _drop_tables(self, change: _Change) -> None:
         names = [name for name in change.statement.tables if self._tables.is_complete(name)]
@@ -216,18 +262,22 @@ class SchemaApplier:
         is_swap = bool(kept) and set(kept) == set(kept.values())
         if (is_alter and self._why_unrepeatable(change)) or (is_swap and self._is_in_doubt(change, statement.tables)):
             kept = {}
-        for old in moves.keys() - kept.keys():
-            if self._tables.is_complete(old):
-                log.warning("%s has become %s, so it is dropped at the target", old, moves[old])
-                self._tables.discard(old)
-        for new in kept.values():
-            self._tables.create_database(new)
-        if kept:
-            self._run(self._text(change) if is_alter else self._rename_text(kept), change, statement.tables)
+        carried = {} if self._is_repeated(change) else self._pass_own_parts(moves, kept)
+        if kept and is_alter:
+            self._tables.create_database(statement.tables[-1])
+            kept = {} if self._try(change, statement.tables) else kept
+        self._discard_renamed({old: new for old, new in moves.items() if old not in kept}, moves.values())
+        if kept and not is_alter:
+            for new in kept.values():
+                self._tables.create_database(new)
+            self._run(self._rename_text(kept), change, statement.tables)
         for old, new in kept.items():
             self._adjustments.name_columns(new, self._selection.column_names(old))
             self._adjustments.adjust(new)
         # From here on nothing commits before the position does.
+        self._tables.watch.move(kept)
+        for name, parts in carried.items():
+            self._tables.watch.note_discarded(name, parts)
         for old in moves:
             if self._selection.has(old):
                 self._tables.forget(old)
@@ -236,6 +286,32 @@ class SchemaApplier:
                 self._tables.register(new)
             elif self._needs_copy(new, f"it was {old}, which the target does not have"):
                 self._tables.add(new)
+
+    def _pass_own_parts(
+        self, moves: dict[TableName, TableName], kept: dict[TableName, TableName]
+    ) -> dict[TableName, dict[str, str]]:
+        """An online schema change replaces a table. Returns the own indexes that snapshots must add, by table."""
+        carried = {}
+        for successor, name in moves.items():
+            # After a swap, both tables are in use.
+            if name in moves and moves[name] != successor and self._tables.is_complete(name):
+                carried[name] = self._tables.pass_own_parts(name, successor if successor in kept else None)
+        return {name: parts for name, parts in carried.items() if parts}
+
+    def _discard_renamed(self, moves: dict[TableName, TableName], taken: Collection[TableName]) -> None:
+        """Drop the copies that cannot follow a rename. ``taken`` are all names that the statement gives."""
+        # If the table lives on under neither name, the rename is like a DROP TABLE.
+        reasons = {
+            old: f"the source has renamed it to {new}" if old in taken or self._selection.has(new) else None
+            for old, new in moves.items()
+            if self._tables.is_complete(old)
+        }
+        for old, reason in reasons.items():
+            if reason is not None:
+                self._tables.refuse_loss(old, reason)
+        for old, reason in reasons.items():
+            log.warning("%s has become %s, so it is dropped at the target", old, moves[old])
+            self._tables.discard(old, reason)
 
     def _hides_more(self, old: TableName, new: TableName) -> bool:
         """Whether a table has values at the target that are hidden under its new name."""
@@ -261,7 +337,7 @@ class SchemaApplier:
         if not self._needs_copy(name, reason):
             return
         if self._tables.is_complete(name):
-            self._tables.discard(name)
+            self._tables.discard(name, reason)
         else:
             self._tables.add(name)
 
@@ -273,6 +349,9 @@ class SchemaApplier:
         if schema is not None and not schema.is_table:
             return False
         self._tables.refuse_shared_snapshot(name, reason)
+        self._tables.refuse_loss(name, reason)
+        if schema is None and self._tables.is_complete(name) and is_denied(self._source, name):
+            self._refuse_unreadable(name)
         if not self._is_two_way:
             log.warning("%s is copied from the source, because %s", name, reason)
         elif schema is not None:
@@ -281,6 +360,11 @@ class SchemaApplier:
                 " table yourself with sql_log_bin=0, and skip the transaction"
             )
         return not self._is_two_way
+
+    def _refuse_unreadable(self, name: TableName) -> None:
+        """A copy stays until its table can be read again, unless the binlog will show that the table is gone."""
+        if not LaterTables(self._source).may_remove(name, self._target.position):
+            raise_for_errors(check_readable(self._source, [name]))
 
     def _quoted(self, name: TableName) -> str:
         return quoted(*self._selection.target(name))
@@ -363,12 +447,4 @@ class SchemaApplier:
 
     def _table_ids(self, names: list[TableName]) -> Any:
         """InnoDB's ids of tables, which tell two tables apart that are alike. They need the privilege PROCESS."""
-        is_new = not self._target.server.is_mariadb and self._target.server.number >= (8, 0, 0)
-        table = "innodb_tables" if is_new else "innodb_sys_tables"
-        wanted = ", ".join(text_literal(f"{name.schema}/{name.table}") for name in names)
-        try:
-            return self._target.query(
-                f"SELECT name, table_id FROM information_schema.{table} WHERE name IN ({wanted}) ORDER BY name"
-            )
-        except pymysql.MySQLError:
-            return None
+        return read_table_ids(self._target.query, self._target.server, names)

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
+from contextlib import closing
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.binlog.events import Change, Query, Rotation, TransactionStart
@@ -12,15 +13,20 @@ from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.changes import Action, parse_statement
 from corral.mysql.schema.selection import TableName
 from corral.mysql.schema.tables import add_names
-from corral.mysql.servers import quoted
+from corral.mysql.servers import connect, query, quoted
+from corral.mysql.settings import ConflictRule
 from corral.mysql.sinks.base import Sink
 from corral.mysql.sinks.database.added_tables import AddedTables
 from corral.mysql.sinks.database.cascades import Cascades
+from corral.mysql.sinks.database.checkpoints import read_checkpoint
 from corral.mysql.sinks.database.copied_tables import CopiedTables, Treatment
 from corral.mysql.sinks.database.loop_prevention import LoopPrevention
+from corral.mysql.sinks.database.ownership import InspectionTimer
 from corral.mysql.sinks.database.reconciliation import Reconciliation
 from corral.mysql.sinks.database.schema_applier import SchemaApplier
+from corral.mysql.sinks.database.shape_alignment import ShapeAlignment
 from corral.mysql.sinks.database.table_adjustments import TableAdjustments
+from corral.mysql.sinks.database.table_watch import TableWatch
 from corral.mysql.sinks.database.target import Target
 from corral.mysql.source.snapshot import Phase
 
@@ -32,11 +38,14 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.tables import Table
     from corral.mysql.schema.changes import Statement
     from corral.mysql.schema.tables import TableSchema
+    from corral.mysql.settings import TaskSettings
     from corral.mysql.sinks.base import Checkpoint, SinkContext
     from corral.mysql.source.snapshot import TableState
 
 _TEMPORARY: Final = "temporary tables"
 """Their list is stored like a prepared transaction with this name."""
+_HAS_BEGUN: Final = "{}"
+"""The notes of a task that has taken the checkpoint at its target. One that was created again has none."""
 
 
 class DatabaseSink(Sink):
@@ -64,7 +73,26 @@ class DatabaseSink(Sink):
         self._snapshot.reads_json_types = not target.server.is_mariadb
         self._target_name = cache(selection.target)
         adjustments = TableAdjustments(target, selection, is_two_way=settings.two_way)
-        self._tables = tables = CopiedTables(source, target, selection, self._snapshot, adjustments)
+        # In a bidirectional task, a table may be missing because its DROP is on the way to the source.
+        fills_empty = settings.first_copy and not settings.two_way
+        stops = settings.conflicts is ConflictRule.STOP
+        self._watch = watch = TableWatch(source, target, selection, is_active=not settings.two_way, stops=stops)
+        self.doubts = watch.doubts
+        # A skip, and the repetition of a run, are about one transaction. A snapshot would make it another one.
+        fills_emptied = fills_empty and not (context.skips or context.is_careful)
+        self._tables = tables = CopiedTables(
+            source,
+            target,
+            selection,
+            self._snapshot,
+            adjustments,
+            watch,
+            fills_empty=fills_empty,
+            fills_emptied=fills_emptied,
+        )
+        self._alignment = ShapeAlignment(source, target, selection, tables, adjustments)
+        self._inspections = InspectionTimer(self._clock)
+        self._is_reconciled = self._is_trusted = False
         self._ddl = SchemaApplier(source, target, selection, tables, adjustments, is_two_way=settings.two_way)
         self._cascades = Cascades(source, target, selection, tables, is_two_way=settings.two_way)
         self._file, self._offset = "", 4
@@ -74,14 +102,18 @@ class DatabaseSink(Sink):
         self._loops = LoopPrevention(target.server.identity, selection, keeps_echoes=settings.two_way)
         self._context = context
         self._reconciliation: Reconciliation | None = None
-        # In a bidirectional task, a table may be missing because its DROP is on the way to the source.
-        self._added = AddedTables(source, target, selection) if settings.first_copy and not settings.two_way else None
+        self._added = AddedTables(source, target, selection) if fills_empty else None
+
+    @staticmethod
+    def peek(settings: TaskSettings) -> Checkpoint:
+        with closing(connect(settings.target)) as connection:
+            return read_checkpoint(partial(query, connection), settings.name)
 
     def open(self) -> None:
         checkpoint = self._target.take_over()
         self._temporary: Sequence[str] = [key for _, data in self.kept(_TEMPORARY) for key in json.loads(data)]
-        self.checkpoint = replace(checkpoint, patterns=self._target.stored_patterns(), temporary=self._temporary)
-        self._where = self.checkpoint.where
+        self.checkpoint = replace(checkpoint, temporary=self._temporary)
+        self._where, self._start_at = checkpoint.where, checkpoint.start_at
         self._tables.load(self.checkpoint.tables)
         self._source.add_earlier_keys = self._cascades.add_keys_of_target
         self._source.forget_schemas()
@@ -104,8 +136,23 @@ class DatabaseSink(Sink):
                 database = quoted(self._selection.target_database(schema))
                 self._target.change_schema(f"CREATE DATABASE IF NOT EXISTS {database} COLLATE {collation}")
             self._tables.store_pending()
+        self._is_trusted |= is_new
+        self._alignment.resume()
         if not self.is_recovering:
-            self._tables.reconcile(self._settings.patterns, fills_empty=self._added is not None)
+            self._reconcile()
+
+    def _reconcile(self) -> None:
+        notes = self._context.notes
+        # Earlier versions have stored neither the notes nor the origin.
+        is_heir = notes is not None and notes.read() != _HAS_BEGUN and self.checkpoint.start_at is not None
+        doubt = "the task is new, and continues the checkpoint of an earlier one with its name" if is_heir else ""
+        self._tables.reconcile(self._settings.patterns, doubt, is_trusted=self._is_trusted)
+        self._is_reconciled = True
+        if notes is not None and notes.read() != _HAS_BEGUN:
+            notes.write(_HAS_BEGUN, now=True)
+
+    def note_rewound(self) -> None:
+        self._is_trusted = True
 
     def close(self) -> None:
         self._target.close()
@@ -124,7 +171,7 @@ class DatabaseSink(Sink):
                 # This DDL was run at the target first.
                 self._source.forget_schemas()
                 self._target.tables.forget_schemas()
-                self._tables.reconcile(self._settings.patterns, fills_empty=False)
+                self._tables.follow_opposite_ddl()
         self._follow_echoes()
 
     def _follow_echoes(self, before: Transaction | None = None) -> None:
@@ -177,7 +224,8 @@ class DatabaseSink(Sink):
         if self._tables.treatment(name) is Treatment.SKIP:
             return False
         if self._added is not None and self.schema(name) is None:
-            self._added.expect(name)
+            if self._added.expect(name):
+                self._tables.add(name)
             return False
         return True
 
@@ -198,22 +246,47 @@ class DatabaseSink(Sink):
             self._follow_echoes(transaction)
             self._reconciliation.note_rows(event, name)
             self._reconciliation.watch(self._cascades.effects(event, name))
+        is_parent = event.change is Change.DELETE and self._source.foreign_keys(self._selection).is_parent(name)
+        for child in self._source.foreign_keys(self._selection).effects(name, None) if is_parent else ():
+            self._target.marks.count_rows(self._target_name(child), None)
         if self._tables.treatment(name) is Treatment.PARTLY:
             self._unchanged.discard(name)
             self._target.apply_partly(event, target)
         else:
-            is_parent = event.change is Change.DELETE and self._source.foreign_keys(self._selection).is_parent(name)
             self._target.apply(event, target, has_parents=self._cascades.can_check(event, name), is_parent=is_parent)
 
     def apply_ddl(self, statement: Statement, event: Query, transaction: Transaction) -> None:
+        names = list(dict.fromkeys(self._tables.tables_of(statement.database) or statement.tables))
+        names = list(filter(self._selection.has, names))
+        if not self.is_recovering:
+            # Afterwards, nothing would tell the changes of others from the task's own.
+            self._tables.inspect(list(filter(self._tables.is_complete, names)))
+            for name in filter(self._tables.is_complete, names):
+                self._watch.note_own_parts(name)
+        existing = list(filter(self.schema, names))
         self._ddl.apply(statement, event, transaction.id)
         self._source.forget_schemas()
+        self._mark_altered(statement, names, existing)
         if self._reconciliation:
             self._reconciliation.follow_ddl(statement)
             if statement.action is not Action.CREATE_TABLE or statement.losing_rows:
                 self._reconciliation.watch(filter(self.schema, statement.tables))
         if moves := statement.moves:
             self._cascades.follow_rename(set(moves.values()), self._file, self._offset)
+
+    def _mark_altered(self, statement: Statement, names: list[TableName], existing: list[TableName]) -> None:
+        """Note what DDL has made of tables, of which the target had the ``existing`` ones before."""
+        complete = list(filter(self._tables.is_complete, names))
+        for name in names:
+            is_created = statement.action is Action.CREATE_TABLE and (name not in existing or statement.losing_rows)
+            if name in complete:
+                if is_created or self._watch.mark(name) is None:
+                    self._watch.take(name, is_made=bool(is_created), is_repeated=bool(is_created))
+                self._watch.note_altered(name)
+            elif not self._tables.has(name) and self.schema(name) is None:
+                self._watch.store(name, None)
+        self._alignment.follow(statement, complete)
+        self._watch.stamp(complete)
 
     def replace_tables(self, names: list[TableName], cause: str, position: Position) -> None:
         self._ddl.replace_tables(names, cause)
@@ -238,17 +311,29 @@ class DatabaseSink(Sink):
             self._tables.drop(name)
 
     def add_tables(self, position: Position) -> None:
+        if not self._is_reconciled and not self.is_recovering:
+            self._target.commit()
+            self._reconcile()
+        if self._is_reconciled:
+            self._inspections.run_if_due(self._tables.inspect)
+            self._alignment.align(position)
         names = [] if self._added is None else self._added.found(position)
         for name in names:
             self._tables.add(name)
         if names:
             self._target.commit()
 
+    def end_doubt(self, name: TableName, difference: str) -> None:
+        self._watch.judge(name, difference)
+
     def restart_snapshot(self, name: TableName) -> None:
         self._tables.refuse_shared_snapshot(name, "it was requested, or its filter has changed")
         self._tables.note_ddl([name])
         if self._tables.is_complete(name):
-            self._tables.discard(name)
+            is_refiltered = replace(self._selection, where=self._where).condition(name) != self._selection.condition(
+                name
+            )
+            self._tables.discard(name, "its filter has changed" if is_refiltered else None)
         else:
             self._tables.add(name)
 
@@ -272,6 +357,9 @@ class DatabaseSink(Sink):
             if checkpoint.where != self._where:
                 self._target.store_filters(checkpoint.where)
             self._where = checkpoint.where
+        if checkpoint.start_at != self._start_at and checkpoint.start_at is not None:
+            self._start_at = checkpoint.start_at
+            self._target.store_origin(checkpoint.start_at)
         if checkpoint.temporary != self._temporary:
             self._temporary = checkpoint.temporary
             self.forget(_TEMPORARY)

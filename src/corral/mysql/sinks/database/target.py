@@ -11,19 +11,20 @@ import pymysql
 from corral.mysql.binlog.decoder import ROWS
 from corral.mysql.binlog.events import Change
 from corral.mysql.binlog.rows import ABSENT
-from corral.mysql.errors import ConflictError, ReplicationError
+from corral.mysql.errors import ConflictError, RefusedChangeError, ReplicationError
 from corral.mysql.schema.dialects import translated
 from corral.mysql.schema.selection import Selection, TableName
 from corral.mysql.servers import disconnect, identify, query, quoted, text_literal
 from corral.mysql.settings import ConflictRule
 from corral.mysql.sinks.database.batches import BEGIN, COMMIT, run_alone, run_batch
 from corral.mysql.sinks.database.bulk_inserts import takes_bulk_inserts
-from corral.mysql.sinks.database.checkpoints import CheckpointStore, PendingChange
+from corral.mysql.sinks.database.checkpoints import CheckpointStore, PendingChange, read_marks
 from corral.mysql.sinks.database.conflicts import Conflicts
 from corral.mysql.sinks.database.connections import TRANSIENT_ERRORS, Connector, prepare_schema_change
 from corral.mysql.sinks.database.expression_settings import (
     read_expression_settings,
 )
+from corral.mysql.sinks.database.marks import Marks
 from corral.mysql.sinks.database.row_statements import RowChange, RowStatement, RowWriter
 from corral.mysql.sinks.database.statement_queue import BULK_ROWS, StatementQueue
 from corral.mysql.sinks.database.target_tables import TargetTables
@@ -93,6 +94,8 @@ class Target:
         """The session of the schema change that is running."""
         self._merges = merges
         self._store = CheckpointStore(task)
+        self._task = task
+        self.marks = Marks()
         self._is_two_way = is_two_way
         self._selection = selection or Selection()
         compares_rows = is_two_way or rule is not ConflictRule.STOP
@@ -155,7 +158,13 @@ class Target:
             self._connection, has_filters=bool(self._selection.where), is_two_way=self._is_two_way
         )
         self.pending = pending and pending.without_statement()
+        self.marks.load(read_marks(self.query, self._task))
         return checkpoint
+
+    @property
+    def committed_s(self) -> int:
+        """When the previous runner has committed last, by the target's clock."""
+        return self._store.committed_s
 
     def existing(self, names: Collection[TableName]) -> set[TableName]:
         """Those of these tables that the target has."""
@@ -215,8 +224,11 @@ class Target:
             is_update = event.change is Change.UPDATE
             self._rows.update(writer.identities(chain.from_iterable(event.rows) if is_update else event.rows))
         if event.change is Change.INSERT:
+            self.marks.count_rows(name, len(event.rows))
             self._insert(writer, event, checks=checks)
             return
+        if event.change is Change.DELETE:
+            self.marks.count_rows(name, -len(event.rows))
         for before, after in event.images:
             assert before is not None
             statement = writer.delete(before) if after is None else writer.update(before, after)
@@ -246,6 +258,8 @@ class Target:
         """
         writer = self.tables.writer(event.table, name)
         cascades = event.checks_foreign_keys and not event.logs_cascades
+        if event.change is Change.DELETE:
+            self.marks.count_rows(name, None)
         for before, after in event.images:
             # Parents are copied first, but a table may refer to itself. Only deleting has effects on other rows.
             checks = after is None and cascades
@@ -275,15 +289,18 @@ class Target:
     def put(self, writer: RowWriter, row: Row, *, is_deleted: bool) -> None:
         """Write or delete a row, whether the table has its key or not. Rows of other tables may come later."""
         if is_deleted:
+            self.marks.count_rows(writer.target.name, None)
             statement = writer.delete_exactly(row)
             statement.counts = not writer.has_key
         else:
+            self.marks.note_row(writer.target.name)
             statement = writer.upsert(row)
         self._add(statement, checks=False)
 
     def delete_all(self, name: TableName) -> None:
         """Empty a table within the transaction, and leave its children as they are."""
         self._needs_order = True
+        self.marks.count_rows(name, None)
         self._add(f"DELETE FROM {quoted(*name)}".encode(), checks=False)
 
     def _add(self, statement: RowStatement | bytes, *, checks: bool | None = None) -> None:
@@ -368,7 +385,9 @@ class Target:
     @property
     def has_changes(self) -> bool:
         """Whether rows or tables were changed since the last commit."""
-        return self._is_open or bool(self._queue.size or self._table_states) or self._is_passed
+        return (
+            self._is_open or bool(self._queue.size or self._table_states) or self._is_passed or self.marks.has_changes
+        )
 
     def store_table(self, table: TableName, state: TableState | None) -> None:
         """Store the state of a table's snapshot with the transaction."""
@@ -385,6 +404,10 @@ class Target:
     def store_patterns(self, patterns: list[list[str]]) -> None:
         """Store those of this run with the transaction."""
         self._add(self._store.patterns_statement(patterns))
+
+    def store_origin(self, start_at: str) -> None:
+        """Store :attr:`Checkpoint.start_at` with the transaction."""
+        self._table_states.append(self._store.origin_statement(start_at))
 
     def store_filters(self, where: Mapping[str, str]) -> None:
         """Store the filters on values with the transaction."""
@@ -413,6 +436,7 @@ class Target:
 
     def _take_checkpoint(self) -> list[bytes]:
         states, self._table_states = self._table_states, []
+        states += [self._store.table_mark_statement(*change) for change in self.marks.take_changes()]
         states += self._store.file_statements(self.position)
         return [*states, self._store.position_statement(self.position, self.pending)]
 
@@ -488,7 +512,7 @@ class Target:
         except pymysql.DatabaseError as error:
             if error.args[0] in TRANSIENT_ERRORS:
                 raise
-            raise ReplicationError(f"the target refuses a schema change: {error.args[1]}: {statement}") from error
+            raise RefusedChangeError(error.args[0], error.args[1], statement) from error
         finally:
             self._schema_connection = None
             disconnect(connection)

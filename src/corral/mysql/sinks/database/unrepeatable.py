@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import re
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
 from corral.mysql.binlog.tables import Kind
+from corral.mysql.schema.altered_values import STRICT
 from corral.mysql.schema.column_clauses import alter_clauses, column_changes
-from corral.mysql.schema.column_types import outer_words
+from corral.mysql.schema.column_types import charset_name, outer_words
+from corral.mysql.schema.definitions import column_tokens, show_create_table
 from corral.mysql.servers import quoted
+from corral.mysql.sinks.database.marks import has_rows
+from corral.mysql.sinks.database.portable_changes import PortableChanges
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from corral.mysql.binlog.events import Session
     from corral.mysql.schema.changes import Statement
     from corral.mysql.schema.selection import Selection, TableName
     from corral.mysql.schema.statement_tokens import Token
@@ -30,6 +36,7 @@ _FUNCTIONS: Final = frozenset(
 _WITHOUT_PARENTHESES: Final = frozenset({"@", "CURRENT_USER", "CURRENT_ROLE", "SYSDATE"})
 """The same, but they need no parentheses. For SYSDATE, that holds in MariaDB."""
 _INTEGERS: Final = frozenset({"TINYINT", "SMALLINT", "MEDIUMINT", "INT", "INTEGER", "BIGINT", "BOOL", "BOOLEAN"})
+_TABLE_CHARSET: Final = re.compile(r"^\) .*?\bCHARSET=(\w+)", re.MULTILINE)
 
 
 class UnrepeatableChanges:
@@ -73,6 +80,32 @@ class UnrepeatableChanges:
         if (removes_duplicates and hidden) or (is_constant and statement.has_words("UNIQUE")):
             return "a unique key may have a hidden column"
         return self._of_foreign_keys(statement, has_same_engine=False)
+
+    def of_other_make(self, statement: Statement, session: Session) -> str | None:
+        """For ALTER TABLE between MySQL and MariaDB, unless all of its clauses are known to give the same values."""
+        if self._source.server.is_mariadb == self._target.server.is_mariadb:
+            return None
+        table = self._selection.target(statement.tables[0])
+        schema, definition = self._target.tables.schema(table), show_create_table(self._target.query, table)
+        if schema is None or definition is None or not has_rows(self._target.query, table):
+            return None
+        old_names = {new.lower(): old for old, new in self._selection.column_names(statement.tables[0]).items()}
+        columns = {old_names.get(each.name.lower(), each.name.lower()): each for each in schema.columns}
+        documents = {
+            old_names.get(name, name)
+            for name, tokens in column_tokens(definition).items()
+            if tokens[1].word == "JSON" or any(token.word == "JSON_VALID" for token in tokens)
+        }
+        charset = _TABLE_CHARSET.search(definition)
+        portable = PortableChanges(
+            columns,
+            documents,
+            charset_name(charset[1]) if charset else "",
+            self._source.charsets,
+            is_strict=bool((session.sql_mode or 0) & STRICT),
+        )
+        clause = portable.find_doubtful(statement)
+        return clause and f"MySQL and MariaDB may get different values from {clause}"
 
     def _numbers_rows(self, statement: Statement, schema: TableSchema) -> bool:
         """Whether rows get numbers, because a column is new or has NULL or 0, and becomes AUTO_INCREMENT."""

@@ -1,0 +1,132 @@
+"""Whether a task that has a checkpoint can continue there. A run and ``check`` share these rules."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import pymysql
+
+from corral.mysql.errors import HopelessError, ReplicationError
+from corral.mysql.findings import Finding, some
+from corral.mysql.servers import identify, query
+from corral.mysql.settings import ConflictRule
+from corral.mysql.sinks.database.checkpoints import read_commit_time, read_marks, selection_of
+from corral.mysql.sinks.database.ownership import (
+    AFTER_DIFFERENCE,
+    EMPTIED,
+    REPLACED,
+    Change,
+    check_reloaded,
+    check_taken_tables,
+    look_at,
+)
+from corral.mysql.sinks.database.table_watch import describe_difference
+from corral.mysql.source.continuation import Resumption
+from corral.mysql.source.privileges import check_readable
+from corral.mysql.source.server_facts import check_continuation
+from corral.mysql.source.snapshot import Phase
+from corral.mysql.source.start_position import read_position, resolve_position
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from corral.mysql.binlog.positions import Position
+    from corral.mysql.schema.selection import TableName
+    from corral.mysql.settings import TaskSettings
+    from corral.mysql.sinks.base import Checkpoint
+    from corral.mysql.source.database import Source
+
+
+def check_start_at(settings: TaskSettings, source: Source, checkpoint: Checkpoint) -> Iterator[Finding]:
+    """Whether ``start_at`` is another one than that with which the checkpoint began. It would have no effect."""
+    position = checkpoint.position
+    if position is None or settings.start_at in (None, checkpoint.start_at):
+        return
+    start = _resolve(source, settings.start_at)
+    if checkpoint.start_at is None:
+        # Earlier versions have not stored it. No task has begun after its checkpoint.
+        is_ignored = start is not None and _is_after(start, position, source)
+    else:
+        accepted = filter(None, (position, _resolve(source, checkpoint.start_at)))
+        is_ignored = start is None or all(start.gtids != each.gtids for each in accepted)
+    if is_ignored:
+        yield Finding(
+            True,
+            f"start_at: the target has a checkpoint of a task {settings.name} at {position}, which did not begin at"
+            f" {settings.start_at}",
+            "`task rewind` to start_at, or give the task another name; to continue at the checkpoint, remove start_at",
+        )
+
+
+def _resolve(source: Source, text: str | None) -> Position | None:
+    try:
+        return resolve_position(source, read_position(text)) if text else None
+    except ReplicationError:
+        return None
+
+
+def _is_after(start: Position, position: Position, source: Source) -> bool:
+    if start.has_gtids and position.has_gtids:
+        return not position.has(start.gtids, is_mariadb=source.server.is_mariadb)
+    return bool(start.file) and start.server == position.server and start.place > position.place
+
+
+def check_checkpoint(settings: TaskSettings, source: Source, checkpoint: Checkpoint) -> Iterator[Finding]:
+    """Whether the source lets a task continue at its checkpoint."""
+    position = checkpoint.position
+    assert position is not None
+    yield from check_start_at(settings, source, checkpoint)
+    pending = [name for name, state in checkpoint.tables.items() if state.phase is not Phase.DONE]
+    yield from check_readable(source, filter(settings.selection.has, pending))
+    resumption = Resumption(
+        position, checkpoint.read_from or position, has_other_tables=checkpoint.patterns != settings.patterns
+    )
+    try:
+        # Another number than the task's own, which may be running.
+        check_continuation(source, settings.selection, resumption, settings.replica_id ^ 1)
+    except (HopelessError, pymysql.MySQLError) as error:
+        yield Finding(True, f"the task cannot continue at {position}", str(error.args[-1]))
+
+
+def check_copies(
+    settings: TaskSettings, names: list[TableName], checkpoint: Checkpoint, target: Any
+) -> Iterator[Finding]:
+    """Whether the tables of a target database belong to the checkpoint. ``target`` is a connection."""
+    if settings.two_way:
+        return
+    selection, run = settings.selection, partial(query, target)
+    before = selection_of(checkpoint.patterns, selection) if checkpoint.patterns else selection
+    marks, seen = read_marks(run, settings.name), look_at(run, identify(target), set(map(selection.target, names)))
+    phases = {name: state.phase for name, state in checkpoint.tables.items()}
+    if settings.first_copy:
+        done = [name for name in names if phases.get(name, Phase.DONE) is Phase.DONE]
+        yield from check_taken_tables(done, phases, before, selection, marks, seen)
+    elif missing := [table for table in map(selection.target, names) if table not in seen]:
+        problem = f"the target lacks tables, and first_copy = false does not copy them: {some(missing)}"
+        yield Finding(False, problem, "unless the binlog creates them, load them from a dump or exclude them")
+    stops = settings.conflicts is ConflictRule.STOP
+    begun = [name for name in names if phases.get(name) in (Phase.COPYING, Phase.DONE)] if stops else []
+    if reloaded := list(check_reloaded(run, selection, begun, marks, seen, read_commit_time(run, settings.name))):
+        yield from reloaded
+        return
+    for name in names:
+        table = selection.target(name)
+        if table not in seen:
+            continue
+        mark, is_moved = marks.get(table), before.target(name) != table
+        change = seen[table].change_since(mark) if mark and not mark.is_left else Change.NONE
+        if phases.get(name, Phase.DONE) is not Phase.DONE and (is_moved or phases[name] is Phase.WAITING):
+            if seen[table].has_rows:
+                yield Finding(True, f"the target has rows in {table}, which is to be copied", "empty the table")
+        elif not seen[table].has_rows and settings.first_copy:
+            if change is Change.EMPTIED:
+                yield Finding(False, f"{table} gets a new snapshot, because {EMPTIED}", "nothing needs to be done")
+        elif change is Change.EMPTIED:
+            yield Finding(stops, f"{table} lacks rows of the checkpoint, because {EMPTIED}", AFTER_DIFFERENCE)
+        elif mark is not None and mark.difference and change is Change.NONE:
+            yield Finding(True, describe_difference(table, mark), AFTER_DIFFERENCE)
+        elif change is Change.REPLACED or is_moved or (mark is not None and mark.doubt):
+            reason = "rename has changed" if is_moved else (mark and mark.doubt) or REPLACED
+            problem = f"the task will compare {table} with the source and stop if they differ, because {reason}"
+            yield Finding(False, problem, "if the target was loaded from a dump, `task rewind` to the dump's position")

@@ -1,0 +1,195 @@
+"""What a task remembers of each table at the target. A name does not prove that a table is still the task's copy."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import pymysql
+
+from corral.mysql.schema.selection import TableName
+from corral.mysql.servers import quoted, text_literal
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterator, Mapping
+
+    from corral.mysql.schema.shapes import Shape
+    from corral.mysql.servers import Server
+
+
+class Identity(NamedTuple):
+    """What tells a table from another one with the same name. Zero and an empty string stand for unknown."""
+
+    created_s: int = 0
+    table_id: int = 0
+    """InnoDB's id, which TRUNCATE changes, too. The user sees it only with the privilege PROCESS."""
+    server: str = ""
+
+    def differs_from(self, other: Identity) -> bool:
+        """Whether the table was replaced or rebuilt. OPTIMIZE TABLE and a restore of the server also do that."""
+        if self.server != other.server and self.server:
+            return True
+        if self.table_id and other.table_id:
+            return self.table_id != other.table_id
+        return bool(self.created_s and other.created_s) and self.created_s != other.created_s
+
+
+@dataclass(slots=True)
+class Mark:
+    """One table of the target, as the task has left it."""
+
+    origin: TableName
+    """The table of the source."""
+    identity: Identity = field(default_factory=Identity)
+    has_rows: bool = False
+    """True only if the task's own changes cannot have emptied the table."""
+    is_left: bool = False
+    """Whether the settings have taken the task away from this table, so that it misses changes."""
+    doubt: str = ""
+    """Why the rows may not be those of the checkpoint, until a comparison with the source has decided that."""
+    difference: str = ""
+    """What the last such comparison has found."""
+    is_altered: bool = False
+    """Whether DDL has changed the table since its columns and indexes were compared with the source's."""
+    made: Shape = field(default_factory=dict)
+    """The columns and indexes that came from the source."""
+    own: Shape = field(default_factory=dict)
+    """Those that a person has added or changed at the target."""
+    omitted: list[str] = field(default_factory=list)
+    """Those of the source that the table lacked, or had in another form, when the task took it."""
+    dropped: list[str] = field(default_factory=list)
+    """Those that a person has dropped at the target."""
+    carried: dict[str, str] = field(default_factory=dict)
+    """While the table is copied again: the definitions of its own parts, which the new table gets, too."""
+
+    def to_json(self) -> str:
+        """As it is stored."""
+        return json.dumps({name: getattr(self, name) for name in self.__dataclass_fields__})
+
+    @classmethod
+    def from_json(cls, text: bytes) -> Mark:
+        """Read what :meth:`to_json` has made. Fields of later versions are ignored."""
+        values = {name: value for name, value in json.loads(text).items() if name in cls.__dataclass_fields__}
+        return cls(**values | {"origin": TableName(*values["origin"]), "identity": Identity(*values["identity"])})
+
+
+class Marks:
+    """The marks of one task, by the names of the tables at the target. Changes commit with the position."""
+
+    def __init__(self) -> None:
+        self._marks: dict[TableName, Mark] = {}
+        self._stored: dict[TableName, str] = {}
+        self._touched: set[TableName] = set()
+        self._least_rows: dict[TableName, int] = {}
+        """How many rows each table has at least. With this, ``has_rows`` rarely changes in a busy table."""
+
+    def load(self, marks: Mapping[TableName, Mark]) -> None:
+        """Take what the previous run has committed."""
+        self._marks = dict(marks)
+        self._stored = {table: mark.to_json() for table, mark in marks.items()}
+
+    def get(self, table: TableName) -> Mark | None:
+        """The mark of a table. Pass it to :meth:`put` after a change."""
+        return self._marks.get(table)
+
+    def items(self) -> list[tuple[TableName, Mark]]:
+        """All tables with their marks."""
+        return list(self._marks.items())
+
+    def put(self, table: TableName, mark: Mark | None) -> None:
+        """Set the mark of a table; None removes it."""
+        if mark is None:
+            self._marks.pop(table, None)
+        else:
+            self._marks[table] = mark
+        self._least_rows.pop(table, None)
+        self._touched.add(table)
+
+    def count_rows(self, table: TableName, added: int | None) -> None:
+        """Note that the task has inserted rows, or deleted some (negative). None: it may have deleted all."""
+        mark = self._marks.get(table)
+        if mark is None:
+            return
+        least = 0 if added is None else self._least_rows.get(table, int(mark.has_rows)) + added
+        self._least_rows[table] = least if least > 0 else 0
+        if mark.has_rows != (least > 0):
+            mark.has_rows = least > 0
+            self._touched.add(table)
+
+    def note_row(self, table: TableName) -> None:
+        """Note that the task has written a row, which the table may have had before."""
+        if not self._least_rows.get(table):
+            self.count_rows(table, None)
+            self.count_rows(table, 1)
+
+    @property
+    def has_changes(self) -> bool:
+        """Whether :meth:`take_changes` may have something."""
+        return bool(self._touched)
+
+    def take_changes(self) -> Iterator[tuple[TableName, str | None]]:
+        """The marks that the next commit must store, as JSON; None for one that is removed."""
+        touched, self._touched = self._touched, set()
+        for table in sorted(touched):
+            text = self._marks[table].to_json() if table in self._marks else ""
+            if text != self._stored.get(table, ""):
+                self._stored[table] = text
+                yield table, text or None
+
+
+def has_rows(run: Callable[[str], Any], table: TableName, condition: str = "") -> bool:
+    """Whether a table has a row, or one that fulfils a condition."""
+    return bool(run(f"SELECT 1 FROM {quoted(*table)} WHERE {condition or 'TRUE'} LIMIT 1"))
+
+
+def read_identities(
+    run: Callable[[str], Any], server: Server, tables: Collection[TableName], *, with_ids: bool = True
+) -> dict[TableName, Identity]:
+    """The identities of those of these tables that exist. For the ids, the server reads the list of all its tables."""
+    created = _read_times(run, tables, "create_time")
+    rows = read_table_ids(run, server, created) if with_ids and created else None
+    ids = {name.decode(): int(table_id) for name, table_id in rows or ()}
+    return {table: Identity(at_s, ids.get("/".join(table), 0), server.identity) for table, at_s in created.items()}
+
+
+def read_update_times(run: Callable[[str], Any], tables: Collection[TableName]) -> dict[TableName, int]:
+    """When the rows of each table were changed last, in seconds since 1970. It is 0 after a restart of the server."""
+    # MySQL would respond from a cache that is up to a day old.
+    run("SET SESSION autocommit = @@autocommit /*!80003 , information_schema_stats_expiry = 0 */")
+    return _read_times(run, tables, "update_time")
+
+
+def read_creation_time(run: Callable[[str], Any], table: TableName) -> int:
+    """When a table was created or last rebuilt, in seconds since 1970; 0 if that is unknown."""
+    return _read_times(run, [table], "create_time").get(table, 0)
+
+
+def _read_times(run: Callable[[str], Any], tables: Collection[TableName], column: str) -> dict[TableName, int]:
+    by_schema: dict[str, list[str]] = {}
+    for schema, table in tables:
+        by_schema.setdefault(schema, []).append(table)
+    found = {}
+    for schema, names in by_schema.items():
+        # Only with one name do the older servers not open all tables of the database.
+        only = f" AND table_name = {text_literal(names[0])}" if len(names) == 1 else ""
+        rows = run(
+            f"SELECT table_name, UNIX_TIMESTAMP({column}) FROM information_schema.tables"
+            f" WHERE table_schema = {text_literal(schema)}{only}"
+        )
+        times = {name.decode(): int(float(at_s or 0)) for name, at_s in rows}
+        for name in names:
+            # A server with lower_case_table_names lists other names than it was given.
+            if (at_s := times.get(name, times.get(name.lower()))) is not None:
+                found[TableName(schema, name)] = at_s
+    return found
+
+
+def read_table_ids(run: Callable[[str], Any], server: Server, tables: Collection[TableName]) -> Any:
+    """InnoDB's name and id of each table; None without the privilege PROCESS."""
+    view = "innodb_tables" if not server.is_mariadb and server.number >= (8, 0, 0) else "innodb_sys_tables"
+    wanted = ", ".join(text_literal(f"{table.schema}/{table.table}") for table in tables)
+    try:
+        return run(f"SELECT name, table_id FROM information_schema.{view} WHERE name IN ({wanted}) ORDER BY name")
+    except pymysql.MySQLError:
+        return None

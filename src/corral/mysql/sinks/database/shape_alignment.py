@@ -1,0 +1,169 @@
+"""Compares the columns and indexes of both sides after DDL, because the same statement can have another result.
+
+A server makes an index for a foreign key, and drops it by itself when a better one comes. No server shows which
+indexes are of this kind, so a snapshot creates them as ordinary ones. Later indexes then get other names at the target.
+"""
+
+from __future__ import annotations
+
+import logging
+from itertools import pairwise
+from typing import TYPE_CHECKING, NamedTuple
+
+from corral.mysql.errors import RefusedChangeError
+from corral.mysql.findings import some
+from corral.mysql.schema.changes import parse_statement
+from corral.mysql.schema.definitions import show_create_table
+from corral.mysql.schema.shapes import (
+    PRIMARY,
+    is_index,
+    part_definitions,
+    part_name,
+    read_source_shape,
+    unmatched_indexes,
+)
+from corral.mysql.servers import quoted
+from corral.mysql.source.privileges import is_denied
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from corral.mysql.binlog.positions import Position
+    from corral.mysql.schema.changes import Statement
+    from corral.mysql.schema.selection import Selection, TableName
+    from corral.mysql.schema.shapes import Shape
+    from corral.mysql.sinks.database.copied_tables import CopiedTables
+    from corral.mysql.sinks.database.table_adjustments import TableAdjustments
+    from corral.mysql.sinks.database.target import Target
+    from corral.mysql.source.database import Source
+
+log = logging.getLogger("corral.replicator")
+
+
+class _Reading(NamedTuple):
+    """A table of the source. It had this shape at ``end``, unless DDL for it comes before that position."""
+
+    definition: str
+    shape: Shape
+    end: Position
+
+
+class ShapeAlignment:
+    """Gives a table the indexes of the source, and copies it again if its columns differ. People's parts stay."""
+
+    def __init__(
+        self, source: Source, target: Target, selection: Selection, tables: CopiedTables, adjustments: TableAdjustments
+    ) -> None:
+        self._source = source
+        self._target = target
+        self._selection = selection
+        self._tables = tables
+        self._watch = tables.watch
+        self._adjustments = adjustments
+        self._due: dict[TableName, _Reading | None] = {}
+
+    def resume(self) -> None:
+        """Take the tables that the previous run has altered and not compared."""
+        self._due = {mark.origin: None for _, mark in self._target.marks.items() if mark.is_altered}
+
+    def follow(self, statement: Statement, names: Collection[TableName]) -> None:
+        """Note DDL that the target has run. ``names`` are the complete tables that it has changed."""
+        for name in statement.tables:
+            self._due.pop(name, None)
+        self._due |= dict.fromkeys(names)
+        pairs = set(pairwise(token.word for token in statement.tokens))
+        if not pairs.isdisjoint({("DROP", "INDEX"), ("DROP", "KEY"), ("DROP", "CONSTRAINT")}):
+            for name in names:
+                self._relax_unique_indexes(name)
+
+    def _relax_unique_indexes(self, name: TableName) -> None:
+        """The target may have dropped another index than the source. The one that stays must refuse no rows."""
+        mark, table = self._watch.mark(name), self._selection.target(name)
+        unique = [part for part, text in mark.made.items() if text.startswith("UNIQUE")] if mark else []
+        if mark is None or not {*unique} - {PRIMARY}:
+            return
+        ours = read_source_shape(self._source.query, self._selection, name).values()
+        definitions = part_definitions(show_create_table(self._target.query, table) or "")
+        changes = [
+            f"DROP KEY {quoted(part_name(part))}, ADD {definitions[part].removeprefix('UNIQUE ')}"
+            for part in unique
+            if part != PRIMARY and part in definitions and mark.made[part] not in ours
+        ]
+        if changes:
+            log.info("%s has a unique index that the source lacks by now: %s", table, ", ".join(changes))
+            try:
+                self._target.change_schema(f"ALTER TABLE {quoted(*table)} {', '.join(changes)}")
+            except RefusedChangeError as error:
+                # A foreign key may need the index. Then the source needed it, too.
+                log.info("%s", error)
+            self._watch.note_altered(name)
+
+    def align(self, position: Position) -> None:
+        """Compare the altered tables, as far as the task has reached the source. This commits."""
+        for name, known in list(self._due.items()):
+            reading = self._due[name] = known or self._read(name)
+            if reading is not None and position.place < reading.end.place:
+                continue
+            del self._due[name]
+            self._target.commit()
+            if reading is not None and self._tables.is_complete(name):
+                self._align(name, reading)
+            if mark := self._watch.mark(name):
+                mark.is_altered = False
+                self._watch.store(name, mark)
+
+    def _read(self, name: TableName) -> _Reading | None:
+        if (
+            self._watch.mark(name) is None
+            or is_denied(self._source, name)
+            or self._source.sharing(self._selection, name)
+        ):
+            return None
+        # This waits for DDL that is in the binlog and not visible yet.
+        definition = show_create_table(self._source.query, name) or ""
+        shape = read_source_shape(self._source.query, self._selection, name)
+        return _Reading(definition, shape, self._source.log_end())
+
+    def _align(self, name: TableName, reading: _Reading) -> None:
+        mark, ours = self._watch.note_own_parts(name), reading.shape
+        if mark is None or not ours:
+            return
+        theirs, left_alone = mark.made, {*mark.own, *mark.omitted, *mark.dropped}
+        parts = [part for part in {**theirs, **ours} if part not in left_alone and ours.get(part) != theirs.get(part)]
+        if self._selection.column_names(name):
+            # An index is named after its first column, so the two sides have other names with good reason.
+            unmatched = {*unmatched_indexes(ours, theirs), *unmatched_indexes(theirs, ours)}
+            parts = [part for part in parts if not is_index(part) or part in unmatched]
+        if not parts:
+            return
+        shown = some(
+            f"{part} is {ours.get(part, 'missing')}, and {theirs.get(part, 'missing')} there" for part in parts
+        )
+        reason = f"DDL had another result at the target: {shown}"
+        if all(map(is_index, parts)) and PRIMARY not in parts and self._replace_indexes(name, parts, reading, reason):
+            return
+        if self._tables.can_copy_again(name):
+            log.warning("%s is copied again, because %s", name, reason)
+            self._tables.discard(name, reason)
+        else:
+            log.warning("%s should be corrected at the target, because %s", name, reason)
+
+    def _replace_indexes(self, name: TableName, parts: list[str], reading: _Reading, reason: str) -> bool:
+        """Give the copy the source's version of these indexes. Returns False if the target refuses that."""
+        mark, definitions = self._watch.mark(name), part_definitions(reading.definition)
+        assert mark is not None
+        changes = [f"DROP KEY {quoted(part_name(part))}" for part in parts if part in mark.made]
+        changes += [f"ADD {definitions[part]}" for part in parts if part in definitions]
+        statement = parse_statement(f"ALTER TABLE {quoted(*name)} {', '.join(changes)}", name.schema)
+        log.warning("%s gets the indexes of the source, because %s", name, reason)
+        self._tables.inspect([name])
+        self._target.commit()
+        try:
+            self._target.change_schema(statement.with_names(self._selection.target, self._selection.column_names))
+        except RefusedChangeError as error:
+            log.warning("%s", error)
+            return False
+        self._adjustments.adjust(name)
+        self._watch.note_altered(name)
+        self._watch.stamp([name])
+        return True

@@ -1,0 +1,437 @@
+"""What an operator does around a task: a checkpoint belongs to one task and its tables, and DDL is checked.
+
+``REPLICATOR_OPERATOR_SEEDS=75`` runs that many random sequences for each pair of servers.
+"""
+
+import json
+import logging
+import os
+from collections import Counter
+from contextlib import ExitStack, closing
+from dataclasses import replace
+from functools import cache
+
+import pytest
+from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka.admin import AdminClient
+
+from corral.cli.replicator.verify import verify_task
+from corral.mysql.checks.task import check_task
+from corral.mysql.errors import ReplicationError
+from corral.mysql.settings import Topics, read_task
+from corral.mysql.source.database import Source
+from corral.mysql.source.start_position import read_position
+from corral.testing import Broker
+from tests.support.interop.databases import PASSWORD, Database
+from tests.support.interop.replicated import LIMIT_S, Memory, Task, address
+from tests.support.mysql.random_operator import RandomOperator, indexes_of, rows_of
+from tests.support.waiting import wait_until
+
+MARIADB, MYSQL = "mariadb", "mysql-8.0"
+SEEDS = int(os.environ.get("REPLICATOR_OPERATOR_SEEDS", "0"))
+KEYED = ("CREATE TABLE t (id INT PRIMARY KEY, v INT)", "INSERT INTO t (id) VALUES (1), (2), (3)")
+KEYLESS = ("CREATE TABLE t (id INT)", "INSERT INTO t VALUES (1)")
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    """Gives a server by its kind and number, and starts it at the first call."""
+    with ExitStack() as running:
+
+        @cache
+        def start(kind, number):
+            directory = tmp_path_factory.mktemp("operator") / "data"
+            return running.enter_context(Database(kind, directory, 7 + number + 2 * (kind == MYSQL)))
+
+        yield start
+
+
+@pytest.fixture(scope="module")
+def broker():
+    with Broker(num_partitions=1) as running:
+        yield running
+
+
+class Shop(Task):
+    """A database of one test, and its task. The source has ticks, so that no step waits for a heartbeat."""
+
+    def __init__(self, source, target, name, statements):
+        super().__init__(source, target, name, include=(name,))
+        self.name, self.notes = name, Memory()
+        source.run("CREATE DATABASE IF NOT EXISTS ticks", "CREATE TABLE IF NOT EXISTS ticks.t (n INT)")
+        source.run(f"CREATE DATABASE {name}", f"USE {name}", *statements)
+
+    def write(self, *statements):
+        self.source.run(f"USE {self.name}", *statements)
+
+    def tamper(self, *statements):
+        return self.target.run(f"USE {self.name}", *statements)
+
+    def change(self, **changes):
+        self.settings = replace(self.settings, **changes)
+
+    def select(self, **changes):
+        self.change(selection=replace(self.settings.selection, **changes))
+
+    def wait(self, condition):
+        def is_done():
+            if self.error is not None:
+                raise self.error
+            self.source.run("INSERT INTO ticks.t VALUES (0)")
+            return condition()
+
+        wait_until(is_done, limit_s=LIMIT_S)
+
+    def is_same(self, table="t", read=rows_of):
+        return read(self.source, f"{self.name}.{table}") == read(self.target, f"{self.name}.{table}")
+
+    def copy(self, table="t"):
+        """Run until a table is the same on both sides."""
+        with self:
+            self.wait(lambda: self.is_same(table))
+            self.catch_up()
+
+    def stops(self, pattern):
+        with self, pytest.raises(ReplicationError, match=pattern):
+            self.wait(lambda: False)
+
+    def position(self):
+        with closing(Source(address(self.source))) as source:
+            return source.position().gtids
+
+    def errors(self):
+        return " ".join(finding.problem for finding in check_task(self.settings) if finding.is_error)
+
+    def verify(self, **options):
+        return verify_task(self.settings, patience=0, repair=False, yes=True, **options)
+
+    def see_only(self, table):
+        self.source.run(
+            f"CREATE USER {self.name} IDENTIFIED BY '{PASSWORD}'",
+            f"GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO {self.name}",
+            f"GRANT SELECT ON {self.name}.{table} TO {self.name}",
+        )
+        self.change(source=replace(self.settings.source, user=self.name))
+
+
+@pytest.fixture
+def shop(server, own_name):
+    def make(*statements, pair=(MARIADB, MARIADB)):
+        source, target = server(pair[0], 0), server(pair[1], int(pair[0] == pair[1]))
+        return Shop(source, target, own_name[:20], statements)
+
+    return make
+
+
+def _sequences():
+    pairs = [(MARIADB, MARIADB), (MYSQL, MARIADB), (MARIADB, MYSQL), (MYSQL, MYSQL)]
+    for seed in range(len(pairs) * max(SEEDS, 1)):
+        marks = [pytest.mark.soak] if not SEEDS and seed > 1 else []
+        yield pytest.param(*pairs[seed % len(pairs)], seed, marks=marks)
+
+
+@pytest.mark.parametrize(("source", "target", "seed"), list(_sequences()))
+def test_a_random_operator(server, source, target, seed):
+    RandomOperator(server(source, 0), server(target, int(source == target)), f"operator{seed}", seed).run()
+
+
+# A checkpoint belongs to one task and one table
+
+
+def test_an_emptied_table_gets_a_snapshot_and_keeps_its_definition(shop):
+    task = shop(*KEYED)
+    task.copy()
+    task.tamper("ALTER TABLE t ADD KEY own (v)", "DELETE FROM t")
+    task.write("INSERT INTO t (id) VALUES (4)", "UPDATE t SET v = 1")
+    task.copy()
+    assert ("own", 1, (1, "v")) in indexes_of(task.target, f"{task.name}.t")
+
+
+def test_another_start_at_is_refused_until_a_rewind(shop):
+    task = shop(*KEYLESS)
+    task.copy()
+    task.write("INSERT INTO t VALUES (2), (3)")
+    task.tamper("INSERT INTO t VALUES (2), (3)")
+    task.change(first_copy=False, start_at=task.position())
+    task.notes = Memory()
+    task.stops("start_at: the target has a checkpoint")
+    assert task.errors().startswith("start_at:")
+    task.starting_at(read_position(task.settings.start_at))
+    for number in (4, 5):
+        task.write(f"INSERT INTO t VALUES ({number})")
+        task.copy()
+    assert not task.errors()
+
+
+def test_a_task_that_is_created_again_compares_its_tables(shop, caplog):
+    """That is also what happens to ``run`` in a container that loses its data directory."""
+    caplog.set_level(logging.INFO)
+    task = shop(*KEYED)
+    task.copy()
+    task.tamper("ALTER TABLE t ADD own INT")
+    task.notes = Memory()
+    with task:
+        task.wait(lambda: "has the rows of the source" in caplog.text)
+    task.tamper("DELETE FROM t WHERE id = 2")
+    task.notes = Memory()
+    task.stops(r"the task is new.* it is not a copy: 1 rows are missing \(`id` = 2\)")
+    assert "it is not a copy" in task.errors()
+    task.snapshots = [f"{task.name}.t"]
+    task.copy()
+    assert "is dropped with what only the target has: column own" in caplog.text
+
+
+def test_a_reloaded_table_stops_the_task_before_it_applies_anything(shop):
+    task = shop(*KEYLESS)
+    task.copy()
+    task.write("INSERT INTO t VALUES (2)")
+    is_later = f"SELECT 1 FROM corral_replicator.tasks WHERE name = '{task.name}' AND NOW() > changed"
+    wait_until(lambda: task.target.run(is_later))
+    task.tamper("OPTIMIZE TABLE t")
+    assert not task.errors()
+    task.tamper("TRUNCATE t", "INSERT INTO t VALUES (1), (2)")
+    task.stops("loaded again")
+    assert "loaded again" in task.errors()
+    assert task.is_same()
+
+
+def test_a_table_that_is_replaced_under_a_running_task_stops_it(shop, monkeypatch):
+    monkeypatch.setattr("corral.mysql.sinks.database.ownership._INSPECTION_S", 0)
+    task = shop(*KEYLESS)
+    task.copy()
+    with task:
+        task.tamper("CREATE TABLE u LIKE t", "INSERT INTO u VALUES (7)", "RENAME TABLE t TO old, u TO t")
+        with pytest.raises(ReplicationError, match=r"replaced or rebuilt.* is not a copy"):
+            task.wait(lambda: False)
+
+
+def test_a_rename_is_taken_back_only_with_the_current_table(shop):
+    task = shop(*KEYED)
+    task.copy()
+    task.select(renamed={f"{task.name}.t": "u"})
+    task.write("INSERT INTO t (id) VALUES (4)")
+    with task:
+        task.wait(lambda: rows_of(task.target, f"{task.name}.u").total() == 4)
+        task.catch_up()
+    task.select(renamed={})
+    task.stops("rename leads .* back")
+    assert "rename leads" in task.errors()
+    task.tamper("DROP TABLE t", "RENAME TABLE u TO t")
+    task.write("INSERT INTO t (id) VALUES (5)")
+    task.copy()
+
+
+def test_a_checkpoint_of_an_earlier_version_continues(shop, caplog):
+    caplog.set_level(logging.INFO)
+    task = shop(*KEYLESS)
+    task.target.run(f"CREATE DATABASE {task.name}", f"USE {task.name}", *KEYLESS)
+    task.change(first_copy=False, start_at=(start_at := task.position()))
+    task.write("INSERT INTO t VALUES (2)")
+    task.copy()
+    task.target.run("DROP TABLE corral_replicator.origins, corral_replicator.marks")
+    task.write("INSERT INTO t VALUES (3)")
+    task.notes = Memory()
+    task.change(start_at=task.position())
+    task.stops("start_at: ")
+    task.change(start_at=start_at)
+    assert not task.errors()
+    task.copy()
+    assert "snapshot" not in caplog.text
+
+
+def test_rows_of_a_table_that_the_user_cannot_see_stop_the_task(shop):
+    task = shop(*KEYED, "CREATE TABLE b (id INT PRIMARY KEY) SELECT 1 AS id")
+    task.see_only("t")
+    assert any("may not see all tables" in finding.problem for finding in check_task(task.settings))
+    task.copy()
+    task.write("INSERT INTO b VALUES (2)")
+    task.stops(f"lacks the privilege SELECT .*GRANT SELECT ON `{task.name}`.`b`")
+    assert "lacks the privilege SELECT" in task.errors()
+    assert task.verify() == [f"{task.name}.b"]
+    task.write("DROP TABLE b", "INSERT INTO t (id) VALUES (4)")
+    task.copy()
+    assert task.verify() == []
+
+
+def test_read_only_refuses_only_a_user_whom_it_keeps_from_writing(shop):
+    task = shop(*KEYED)
+    grants = [f"GRANT ALL ON {database}.* TO {task.name}" for database in (task.name, "corral_replicator")]
+    task.target.run(f"CREATE USER {task.name} IDENTIFIED BY '{PASSWORD}'", *grants, "SET GLOBAL read_only = ON")
+    try:
+        task.change(target=replace(task.settings.target, user=task.name))
+        (finding,) = check_task(task.settings)
+        assert finding.problem == "the target is read-only"
+        task.target.run(finding.remedy[finding.remedy.index("GRANT") :])
+        task.copy()
+    finally:
+        task.target.run("SET GLOBAL read_only = OFF")
+
+
+# Schema changes
+
+
+@pytest.mark.parametrize("own_index", ["", "KEY p_id (p_id),"], ids=["implicit", "explicit"])
+def test_indexes_are_those_of_the_source_after_a_migration(shop, own_index, caplog):
+    columns = f"id INT PRIMARY KEY, p_id INT, x INT, {own_index} FOREIGN KEY (p_id) REFERENCES t (id)"
+    task = shop(*KEYED, f"CREATE TABLE c ({columns})", "INSERT INTO c VALUES (1, 1, 1)")
+    task.copy("c")
+    task.tamper("ALTER TABLE c ADD KEY own (x)")
+    changes = ["ADD UNIQUE (p_id, x)", "ADD INDEX i (p_id)", "DROP INDEX p_id"]
+    task.write(*(f"ALTER TABLE c {change}" for change in changes), "INSERT IGNORE INTO c VALUES (2, 1, 1)")
+    wanted = indexes_of(task.source, f"{task.name}.c") + Counter([("own", 1, (1, "x"))])
+    with task:
+        task.wait(lambda: task.is_same("c") and indexes_of(task.target, f"{task.name}.c") == wanted)
+    assert "is copied" not in caplog.text
+    assert task.verify() == []
+    task.tamper("ALTER TABLE c DROP PRIMARY KEY, ADD KEY (id)")
+    assert (task.verify(), task.verify(ignore_indexes=True)) == ([f"{task.name}.c"], [])
+
+
+@pytest.mark.parametrize("excluded", [(), ("*._*",), ("*._t_del",), ("*._t_gho",)], ids=str)
+def test_an_online_schema_change_keeps_what_only_the_target_has(shop, excluded):
+    task = shop(*KEYED)
+    task.select(exclude=excluded)
+    task.copy()
+    task.tamper("ALTER TABLE t ADD note INT DEFAULT 7, ADD KEY own (v)")
+    ghost = "CREATE TABLE _t_gho (id INT PRIMARY KEY, v BIGINT)", "INSERT INTO _t_gho SELECT * FROM t"
+    task.write(*ghost, "RENAME TABLE t TO _t_del, _t_gho TO t", "DROP TABLE _t_del", "INSERT INTO t VALUES (4, 4)")
+    task.stops("values that only the target has, in note")
+    assert task.tamper("SELECT SUM(note) FROM t") == ((21,),)
+    task.tamper("ALTER TABLE t DROP note")
+    task.copy()
+    assert ("own", 1, (1, "v")) in indexes_of(task.target, f"{task.name}.t")
+
+
+def test_between_the_makes_only_known_changes_are_repeated(shop, caplog):
+    columns = "id INT PRIMARY KEY, d DATETIME(1) DEFAULT '2024-01-01 23:59:59.7', p INT, KEY choice (d)"
+    task = shop(f"CREATE TABLE t ({columns})", "INSERT INTO t (id) VALUES (1)", pair=(MYSQL, MARIADB))
+    task.copy()
+    for change, is_copied in (
+        ("ADD n INT NOT NULL DEFAULT 5, MODIFY p BIGINT, ADD KEY (n)", False),
+        ("ADD j JSON NOT NULL", True),
+        ("MODIFY d DATE", True),
+        ("MODIFY j JSON, ADD CONSTRAINT a FOREIGN KEY choice (n) REFERENCES t (id)", None),
+        ("ADD k INT, ALTER INDEX choice INVISIBLE", True),
+    ):
+        caplog.clear()
+        task.write("SET foreign_key_checks = 0", f"ALTER TABLE t {change}")
+        with task:
+            task.catch_up()
+        assert task.is_same()
+        assert is_copied in (None, "is copied from the source" in caplog.text), change
+    task.tamper("SET check_constraint_checks = 0", "UPDATE t SET j = ''")
+    assert task.verify() == [f"{task.name}.t"]
+
+
+def test_a_table_with_columns_of_its_own_is_compared_in_place_of_a_copy(shop):
+    task = shop("CREATE TABLE t (id INT PRIMARY KEY, d DATETIME(1), n INT)", pair=(MYSQL, MARIADB))
+    task.write("INSERT INTO t VALUES (1, '2024-01-01 23:59:59.7', 5)")
+    task.copy()
+    task.tamper("ALTER TABLE t ADD note INT DEFAULT 7")
+    task.write("ALTER TABLE t MODIFY n VARCHAR(9)", "ALTER TABLE t MODIFY d DATE")
+    task.stops("it is not a copy: 1 rows are changed")
+    assert task.tamper("SELECT n, note FROM t") == (("5", 7),)
+
+
+def test_mysql_takes_the_defaults_of_mariadb(shop):
+    columns = "id INT PRIMARY KEY, u CHAR(36) DEFAULT uuid(), x TEXT DEFAULT 'a', d DATE DEFAULT CURRENT_DATE"
+    task = shop(f"CREATE TABLE t ({columns})", "INSERT INTO t (id) VALUES (1)", pair=(MARIADB, MYSQL))
+    task.copy()
+    task.write(f"CREATE TABLE b ({columns})", "ALTER TABLE t ADD groups INT", "INSERT INTO b (id) VALUES (1)")
+    task.copy("b")
+    assert task.is_same()
+
+
+@pytest.mark.soak
+def test_what_a_newer_mysql_refuses_gives_a_snapshot(shop):
+    task = shop(*KEYED, pair=("mysql-5.7", MYSQL))
+    task.copy()
+    task.write("ALTER TABLE t ADD groups INT", "CREATE TABLE b (id INT PRIMARY KEY) CHARSET = latin1 COLLATE = default")
+    task.write("INSERT INTO b VALUES (1)")
+    task.copy("b")
+    assert task.is_same()
+
+
+# Topics
+
+
+def to_topics(task, broker):
+    task.change(topics=Topics(str(broker.address), task.name))
+    return task
+
+
+def ids_in(broker, task, table="t"):
+    """The ids in the committed records of a table."""
+    topic = f"{task.name}.{task.name}.{table}"
+    if topic not in broker.topics():
+        return set()
+    settings = {"bootstrap.servers": broker.address, "group.id": "ids", "enable.partition.eof": True, "log_level": 0}
+    with closing(Consumer(settings)) as consumer:
+        consumer.assign([TopicPartition(topic, 0, 0)])
+        found = set()
+        while (message := consumer.poll(LIMIT_S)) is not None and not message.error():
+            found.add(json.loads(message.value())["after"]["id"])
+    return found
+
+
+def send(broker, task, ids, table="t"):
+    with task:
+        task.wait(lambda: ids_in(broker, task, table) == ids)
+
+
+def test_a_topic_that_has_missed_records_gets_a_snapshot(shop, broker):
+    task = to_topics(shop(*KEYED), broker)
+    send(broker, task, {1, 2, 3})
+    task.select(renamed={f"{task.name}.t": "u"})
+    task.write("INSERT INTO t (id) VALUES (4)")
+    send(broker, task, {1, 2, 3, 4}, "u")
+    task.select(renamed={})
+    send(broker, task, {1, 2, 3, 4})
+    topic, admin = f"{task.name}.{task.name}.t", AdminClient({"bootstrap.servers": broker.address, "log_level": 0})
+    admin.delete_topics([topic])[topic].result(LIMIT_S)
+    wait_until(lambda: topic not in broker.topics())
+    broker.create_topic(topic)
+    send(broker, task, {1, 2, 3, 4})
+    task.write("INSERT INTO t (id) VALUES (5)")
+    task.change(first_copy=False, start_at=task.position())
+    task.stops("start_at: ")
+    assert task.errors().startswith("start_at:")
+
+
+def test_topics_get_all_rows_of_a_table_that_was_hidden(shop, broker):
+    task = to_topics(shop(*KEYED, "CREATE TABLE b LIKE t", "CREATE TABLE c LIKE t"), broker)
+    task.write("INSERT INTO b (id) VALUES (1)", "INSERT INTO c (id) VALUES (1)")
+    task.see_only("t")
+    send(broker, task, {1, 2, 3})
+    task.write("CREATE TABLE new LIKE t", "INSERT INTO new (id) VALUES (1)")
+    send(broker, task, {1}, "new")
+    task.write("INSERT INTO b (id) VALUES (2)")
+    task.stops("lacks the privilege SELECT at the source for the snapshot of .*b:")
+    assert "lacks the privilege SELECT" in task.errors()
+    task.source.run(f"GRANT SELECT ON {task.name}.* TO {task.name}")
+    send(broker, task, {1, 2}, "b")
+    send(broker, task, {1}, "c")
+
+
+def test_a_new_table_does_not_get_the_topic_of_another(shop, broker):
+    task = to_topics(shop("CREATE TABLE 订单 (id INT PRIMARY KEY) SELECT 1 AS id"), broker)
+    send(broker, task, {1}, "__")
+    task.write("CREATE TABLE 用户 (id INT PRIMARY KEY) SELECT 2 AS id")
+    task.stops("would share the topic")
+    assert ids_in(broker, task, "__") == {1}
+
+
+def test_a_task_from_topics_stops_at_an_emptied_table(shop, broker):
+    writer = to_topics(shop(*KEYED), broker)
+    send(broker, writer, {1, 2, 3})
+    reader = Shop(writer.source, writer.target, f"{writer.name}r", [])
+    reader.target.run(f"CREATE DATABASE {writer.name}", f"USE {writer.name}", KEYED[0])
+    source = {"brokers": str(broker.address), "prefix": writer.name}
+    reader.settings = replace(read_task(reader.name, {"source": source, "target": {}}), target=address(reader.target))
+    with reader:
+        reader.wait(writer.is_same)
+    writer.tamper("DELETE FROM t")
+    reader.stops("lacks the records before the checkpoint")
+    assert "was emptied" in reader.errors()
+    with reader.starting_at(read_position("")):
+        reader.wait(writer.is_same)

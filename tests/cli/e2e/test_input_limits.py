@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 DEEP = "[" * 100_000
 LARGER = "larger than the limit of"
 DEEPER = "nested (deeper than|too deeply)"
-MORE = "more than [0-9,]+ (values|lines|columns|separators)"
+MORE = "more than [0-9,]+ (values|lines|keys|characters|columns|separators)"
 SERVER = "dataDir=data\nclientPort=0\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\n"
 TASK = '[tasks.a]\n[tasks.a.source]\nhost="127.0.0.1"\nport={closed}\nuser="u"\n'
 ALIASES = "a0: &a0 {k: v}\n" + "".join(f"a{n + 1}: &a{n + 1} {{<<: [*a{n}, *a{n}, *a{n}]}}\n" for n in range(40))
@@ -40,6 +40,8 @@ FILES = {
     "wide.toml": "a = [" + "[]," * 5_000_000,
     "wide-record.json": '{"a": [' + "[]," * 10_000_000 + "[]]}",
     "lines.cfg": "a\n" * 5_000_000,
+    "keys.csv": "".join(f"row{number},a\n" for number in range(40_000)),
+    "word.txt": "a" * 1_000_000,
     "cells.csv": "a,b\n" + "ab," * 10_000_000,
     "columns.csv": "a," * 200_000,
     "deep.sql": "SELECT " + "(" * 100_000,
@@ -135,7 +137,7 @@ CASES = [
     *((f"timeline check {name}", MORE) for name in ("aliases.yaml", "wide.json", "wide.toml")),
     ("timeline query --data-dir . - < wide.sql", "more than [0-9,]+ tokens"),
     ("topic consume t -b {brokers} --schema wide.json", MORE),
-    ("server lines.cfg", MORE),
+    *((line, MORE) for line in ("server lines.cfg", "broker keys.csv", "server word.txt")),
     (f"{_PRODUCE} wide-record.json --input-format json", MORE),
     (f"{_PRODUCE} wide-record.json --input-format lines --key-field a", MORE),
     (f"{_PRODUCE} cells.csv --csv", MORE),

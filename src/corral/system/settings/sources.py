@@ -23,6 +23,9 @@ PROPERTY_MARK: Final = "-D"
 
 LINES_MAX: Final = 50_000
 """Of a properties file. One with all public CAs in a value has 4,000."""
+_KEYS_MAX: Final = 2000
+"""Kafka knows about 300. The search for what an unknown key may mean takes milliseconds."""
+_KEY_CHARACTERS_MAX: Final = 100_000
 
 FLAG_VARIABLES: Final = ("SERVER_JVMFLAGS", "JVMFLAGS")
 """The variables from which zkServer.sh takes options for the JVM. The last value of an option wins."""
@@ -82,11 +85,16 @@ def entries_of_file(path: Path) -> Iterator[Entry]:
         raise ConfigError(f"cannot read {path}: {error}") from error
     if count_lines(content) > LINES_MAX:
         raise ConfigError(f"cannot read {path}: it has more than {LINES_MAX:,} lines")
-    line = 1
+    line, keys = 1, set()
     try:
         for each in parse(content):
             if (setting := each.setting()) is not None:
                 key, value = setting
+                keys.add(key)
+                if len(keys) > _KEYS_MAX:
+                    raise ConfigError(f"cannot read {path}: it has more than {_KEYS_MAX:,} keys")
+                if len(key) > _KEY_CHARACTERS_MAX:
+                    raise ConfigError(f"{path}, line {line}: the key has more than {_KEY_CHARACTERS_MAX:,} characters")
                 yield Entry(key.strip(), value.strip(), f"{path}, line {line}", Layer.FILE)
             line += count_lines(each.source)
     except InvalidEscapeError as error:

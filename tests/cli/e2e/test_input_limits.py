@@ -145,7 +145,7 @@ CASES = [
     # Snapshots and logs have no limit. A file of another kind is refused at its first bytes.
     ("snapshot summary snapshot.1", "no snapshot"),
     ("snapshot compare snapshot.1 snapshot.1", "no snapshot"),
-    ("initialize new.cfg --snapshot huge", "no snapshot|out of memory"),
+    ("initialize new.cfg --snapshot huge", "no snapshot"),
     ("log dump log.2", "log.2"),
 ]
 

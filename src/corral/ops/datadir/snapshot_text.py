@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -16,7 +15,7 @@ from corral.subtrees.paths import parent_of
 from corral.subtrees.preview import java_time
 from corral.system.errors import StorageError
 from corral.zookeeper.storage.files import SnapshotFile, parse_snapshot
-from corral.zookeeper.storage.snapshot import HEADER, MAGIC, SMALLEST, VERSION, SnapshotReader, Trailer
+from corral.zookeeper.storage.snapshot import SnapshotReader, Trailer
 from corral.zookeeper.storage.snapshot_file import read_snapshot_bytes
 from corral.zookeeper.tree.acl import OPEN_ACL, OPEN_ACL_ID, decode_acl
 
@@ -54,19 +53,10 @@ class Subtree:
     data_bytes: int = 0
 
 
-def open_snapshot(file: SnapshotFile) -> SnapshotReader:
-    """Read a file that a user has named. One of another kind is refused by its first bytes. Raises StorageError."""
-    if not file.compression and file.path.is_file():
-        with suppress(OSError), file.path.open("rb") as stream:
-            if not (head := stream.read(SMALLEST)).startswith(HEADER.pack(MAGIC, VERSION, 0)[:8]):
-                return SnapshotReader(head, file.path)
-    return SnapshotReader(read_snapshot_bytes(file), file.path)
-
-
 def read_snapshot(path: Path) -> Snapshot:
     """Read a snapshot. Raises :class:`~corral.system.errors.StorageError` if it is damaged."""
     file = snapshot_file(path)
-    reader = open_snapshot(file)
+    reader = SnapshotReader(read_snapshot_bytes(file), path)
     acls = {acl_id: tuple(decode_acl(Reader(encoded))) for acl_id, encoded in reader.acls.items()}
     acls[OPEN_ACL_ID] = OPEN_ACL
     found: list[tuple[list[bytes], Node]] = []

@@ -186,6 +186,13 @@ class Trailer:
         return self.digest == tree.digest and not self.lacks_acls
 
 
+def check_header(data: bytes, path: Path) -> None:
+    """Raise SnapshotError unless the bytes begin as a snapshot does."""
+    magic, version, _ = HEADER.unpack_from(data)
+    if magic != MAGIC or version != VERSION:
+        raise SnapshotError(f"no snapshot of version {VERSION}: it begins with {data[:8].hex()}", path, 0)
+
+
 @dataclass(slots=True)
 class SnapshotReader:
     """A parsed view of a snapshot's (uncompressed) bytes. Every damage raises SnapshotError naming file and offset."""
@@ -202,9 +209,7 @@ class SnapshotReader:
         data = self.data
         if len(data) < SMALLEST:
             raise SnapshotError(f"a snapshot is at least {SMALLEST} bytes long, this file has {len(data)}", self.path)
-        magic, version, _ = HEADER.unpack_from(data)
-        if magic != MAGIC or version != VERSION:
-            raise SnapshotError(f"no snapshot of version {VERSION}: it begins with {data[:8].hex()}", self.path, 0)
+        check_header(data, self.path)
         reader = Reader(data, HEADER.size)
         try:
             for _ in range(reader.read_int()):

@@ -15,8 +15,17 @@ from typing import TYPE_CHECKING, Final, Protocol
 from corral.jute.checksums import adler32
 from corral.system.disk.filesystem import REAL, FileSystem, remove_if_present, write_fully
 from corral.system.errors import DiskError, StorageError
+from corral.system.input_files import FILE_BYTES_MAX
 from corral.zookeeper.storage.files import SnapshotFile, snapshot_name
-from corral.zookeeper.storage.snapshot import SnapshotEncoder, SnapshotError, SnapshotReader, load_tree, seal
+from corral.zookeeper.storage.snapshot import (
+    HEADER,
+    SnapshotEncoder,
+    SnapshotError,
+    SnapshotReader,
+    check_header,
+    load_tree,
+    seal,
+)
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -172,6 +181,10 @@ def write_snapshot(
 def read_snapshot_bytes(snapshot: SnapshotFile) -> bytes:
     """The file's content, decompressed. SnapshotError if it cannot be."""
     try:
+        if not snapshot.compression and snapshot.path.stat().st_size > FILE_BYTES_MAX:
+            # A large file of another kind is refused before it takes any memory.
+            with snapshot.path.open("rb") as file:
+                check_header(file.read(HEADER.size), snapshot.path)
         raw = snapshot.path.read_bytes()
     except OSError as error:
         raise DiskError("read the snapshot", error, snapshot.path) from error

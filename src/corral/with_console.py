@@ -81,7 +81,10 @@ class WithConsole(Generic[P]):
             return None
         settings = service.config.registry
         if _endpoint(service).security_protocol != _PLAINTEXT and settings.command_config is None:
-            raise ConfigError("no listener is PLAINTEXT, so registry.commandConfig has to name client properties")
+            raise ConfigError(
+                "no listener is PLAINTEXT, so registry.commandConfig has to name client properties;"
+                " with credentials in them, also set registry.users"
+            )
         self._registry = RegistryBeside(settings, place.brokers or "", self._registry_ready)
         url = await self._registry.start()
         return url if settings.users is None else None

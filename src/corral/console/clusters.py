@@ -65,15 +65,16 @@ class Place:
     @property
     def has_credentials(self) -> bool:
         """Whether the console logs in, or shows a certificate, at one of the services. Raises ConfigError."""
-        logins: list[object] = [self.security.authenticator]
+        logins: list[object] = []
         if self.kafka_connect is not None:
             logins.append(parse_url(self.kafka_connect).credentials)
-        contexts: list[Contexts | None] = [self.security.tls]
+        contexts: list[Contexts | None] = []
         if self.client_settings is not None:
             coordination = read_security(self.client_settings)
             logins.append(coordination.login)
             contexts.append(coordination.contexts)
-        return any(login is not None for login in logins) or any(tls is not None and tls.has_key for tls in contexts)
+        has_key = any(tls is not None and tls.has_key for tls in contexts)
+        return self.security.has_credentials or has_key or any(login is not None for login in logins)
 
 
 class Cluster:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from corral.console.app import BODY_BYTES_MAX, make_app
 from corral.console.metrics.sources import make_recorders
+from corral.system.http.anonymous import Access
 from corral.system.http.guard import HostPolicy
 from corral.system.http.users import Role, User, UsersFile, make_user
 from corral.system.http.web_server import WebServer
@@ -72,13 +73,19 @@ class Console:
         self.stopped.set()
 
 
+def _has_login(url: str | None) -> bool:
+    return url is not None and "://" in url and redact_url(url) != url
+
+
 def _find_users(settings: ConsoleSettings, clusters: Clusters) -> Mapping[str, User] | None:
     """The users that can log in; None if visitors need no login. Raises ConfigError."""
     if settings.users is not None:
         return UsersFile(settings.users)
-    timeline = settings.timeline or ""
-    has_timeline_login = "://" in timeline and redact_url(timeline) != timeline
-    if not has_timeline_login and not any(cluster.place.has_credentials for cluster in clusters):
+    has_credentials = _has_login(settings.timeline) or any(cluster.place.has_credentials for cluster in clusters)
+    if not Access(has_credentials, identifies_clients=False).lends_credentials:
+        # The console only reads from a registry, so that login gives a warning.
+        if any(_has_login(cluster.place.registry) for cluster in clusters):
+            log.warning("visitors can read all schemas with the console's login at the registry; see --users")
         return None
     # Anonymous visitors, even those on this machine, must not act with the console's credentials.
     if not sys.stderr.isatty():

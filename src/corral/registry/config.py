@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corral.kafka.client.properties import ClientProperties, read_client_properties
 from corral.registry.policies import LEVELS
+from corral.system.http.anonymous import Access
 from corral.system.settings.declarations import declarations
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.misspellings import closest_key, printable_key
@@ -21,6 +22,10 @@ from corral.system.tls.key_stores import StoreFile
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+OPEN_REMEDY: Final = (
+    "name a file of users with registry.users or --users;"
+    " if anonymous clients are wanted, set registry.allowAnonymous=true or use --allow-anonymous"
+)
 _STORE: Final = "kafkastore."
 _TIMEOUT_S: Final = 30.0
 _NUMBER: Final = ("[1-9][0-9]{0,8}", "a positive integer")
@@ -50,6 +55,14 @@ class RegistryConfig:
     may_write: bool = True
     group_id: str = "schema-registry"
     warnings: tuple[str, ...] = ()
+
+    @property
+    def access(self) -> Access:
+        """Raises ConfigError."""
+        needs_certificates = self.tls is not None and self.tls.client_certificates == "need"
+        return Access(
+            self.kafka.has_credentials, self.http.users is not None or needs_certificates, self.http.allows_anonymous
+        )
 
 
 def read_config(path: Path | None, servers: str | None, options: Mapping[str, Any]) -> RegistryConfig:

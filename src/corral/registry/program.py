@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.errors import ClientError
+from corral.registry.config import OPEN_REMEDY
 from corral.registry.formats.parsing import require_libraries
 from corral.registry.http.api import Api
 from corral.registry.http.app import BODY_BYTES_MAX, App
@@ -64,10 +65,16 @@ class RegistryProgram:
 
     async def start(self) -> None:
         """Return once the topic is read. It waits for the brokers. Raises ConfigError."""
-        http, tls = self._config.http, self._config.tls
+        http, access = self._config.http, self._config.access
         for warning in self._config.warnings:
             log.warning("%s", warning)
-        if not (http.users or is_loopback(http.address) or (tls and tls.client_certificates == "need")):
+        if access.lends_credentials:
+            log.warning(
+                "the registry has credentials for the brokers and no users, so everybody who reaches %s can change and"
+                " delete schemas; %s",
+                *(http.address, OPEN_REMEDY),
+            )
+        elif not (access.identifies_clients or access.allows_anonymous or is_loopback(http.address)):
             log.warning("everybody who reaches %s can change and delete schemas; see --users", http.address)
         try:
             await self._server.start(http.address, http.port or 0)

@@ -54,7 +54,7 @@ def doctor(
     With the configuration file of a server on this machine, its settings, files, disks, ports, certificates and limits
     are checked, and the other members. With HOST:PORT, what a server or broker tells of itself and of its cluster;
     Apache's, too. CLUSTER is what `corral cluster` or `corral ensemble` takes. Without an argument,
-    127.0.0.1:2181 is asked. Nothing is changed.
+    127.0.0.1:2181 is asked. Of a schema registry, the settings are checked. Nothing is changed.
 
     The exit status is 0 if nothing is wrong, 1 if something will go wrong, and 2 if something does not work.
     """

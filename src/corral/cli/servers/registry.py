@@ -27,6 +27,9 @@ if TYPE_CHECKING:
 @click.option("--port", type=click.IntRange(0, 65535), help=f"Listen on this port.  [default: {DEFAULT_PORT}]")
 @click.option("--address", help="Where to listen; 0.0.0.0 for all addresses.  [default: 127.0.0.1]")
 @click.option("--users", type=existing_file, help="A file of users, as for the console.")
+@click.option(
+    "--allow-anonymous", "allows_anonymous", is_flag=True, default=None, help="Do not warn that clients need no login."
+)
 @click.option("--hostname", "hosts", multiple=True, help="A further name under which clients reach the registry.")
 @click.option("--certificate", type=existing_file, help="Serve https with this certificate, in PEM.")
 @click.option("--key", type=existing_file, help="The private key of the certificate, in PEM.")

@@ -19,6 +19,7 @@ from corral.cli.timeline.options import (
     task_options,
     with_data,
 )
+from corral.system.http.anonymous import Access
 from corral.system.log_lines import log_to_stderr
 from corral.system.settings.errors import ConfigError
 
@@ -108,7 +109,10 @@ def serving(
 @task_options
 @table_options
 @command_config_option
-def serve(home: Path, place: Place, limits: Limits, shared: ClientProperties | None, link: Link | None) -> None:
+@click.option("--allow-anonymous", "allows_anonymous", is_flag=True, help="Do not warn that clients need no login.")
+def serve(
+    home: Path, place: Place, limits: Limits, shared: ClientProperties | None, link: Link | None, allows_anonymous: bool
+) -> None:
     """Answer queries as Apache Druid does, until SIGTERM or SIGINT.
 
     It also takes Druid's specifications for Kafka, and runs their tasks. Other processes may write other datasources at
@@ -117,6 +121,14 @@ def serve(home: Path, place: Place, limits: Limits, shared: ClientProperties | N
     from corral.timeline.tasks.supervisors import Supervisors
 
     log_to_stderr("warning")
+    if Access(
+        shared is not None and shared.has_credentials, place.users is not None, allows_anonymous
+    ).lends_credentials:
+        click.echo(
+            f"Warning: everybody who reaches {place.address} can read topics with the credentials of --command-config,"
+            " by submitting a task; use --users, or --allow-anonymous if that is wanted",
+            err=True,
+        )
     stopped = threading.Event()
     with (
         stopping(stopped),

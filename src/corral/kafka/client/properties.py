@@ -83,6 +83,11 @@ class ClientProperties:
         """The SASL authenticator for connections. Raises ConfigError."""
         return None if self.sasl_settings is None else make_authenticator(self.sasl_settings, Machine())
 
+    @property
+    def has_credentials(self) -> bool:
+        """Whether the client logs in, or shows a certificate. Raises ConfigError."""
+        return self.sasl_settings is not None or (self.tls is not None and self.tls.has_key)
+
 
 def read_client_properties(path: Path | None, overrides: Mapping[str, str] | None = None) -> ClientProperties:
     """Read a file, with its config providers. ``overrides`` win, and may be any setting of librdkafka.

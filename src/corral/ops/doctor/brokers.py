@@ -25,6 +25,7 @@ from corral.ops.doctor.certificates import check_certificates
 from corral.ops.doctor.controllers import check_controllers
 from corral.ops.doctor.coordination import ask_member, no_quorum, try_session
 from corral.ops.doctor.findings import Finding, Level, advice, error, warning
+from corral.ops.doctor.registry import check_registry_beside
 from corral.ops.doctor.tiers import check_published_problems, check_store_access
 from corral.ops.doctor.znode_acls import check_znode_acls
 from corral.ops.processes.broker_program import ask_broker, broker_id_of, pid_file_in
@@ -60,6 +61,7 @@ def check_broker(reading: Reading, path: Path) -> Iterator[Finding]:
         yield from asyncio.run(check_controllers(config))
         return
     yield from _check_settings(config)
+    yield from check_registry_beside(config.registry, path)
     directories = config.storage.directories
     for directory in directories:
         yield from machine.check_directory(directory, "log.dirs")

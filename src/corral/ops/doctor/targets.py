@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from corral.ops.doctor.coordination import ask_member, check_address, check_server, try_session
 from corral.ops.doctor.findings import Finding, advice, error
 from corral.ops.errors import OpsError
-from corral.ops.processes.file_kinds import is_broker_file
+from corral.ops.processes.file_kinds import is_broker_file, is_registry_file
 from corral.ops.processes.server_status import ask_status
 from corral.system import timeouts
 from corral.system.input_files import read_input_text
@@ -43,6 +43,14 @@ def examine(target: str, properties: Path | None = None, client_configuration: P
 
 
 def _examine_file(path: Path) -> Iterable[Finding]:
+    if is_registry_file(path):
+        from corral.ops.doctor.registry import check_registry
+        from corral.registry.config import read_config
+
+        try:
+            return list(check_registry(read_config(path, None, {}), path))
+        except ConfigError as problem:
+            return [_refused(problem, path, "registry")]
     if is_broker_file(path):
         from corral.kafka.server.config import read as read_broker
         from corral.ops.doctor.brokers import check_broker

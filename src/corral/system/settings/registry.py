@@ -8,7 +8,7 @@ from typing import Final
 
 from corral.system.settings.declarations import admit, setting
 from corral.system.settings.errors import ConfigError
-from corral.system.settings.values import File, Host, Names, Whole
+from corral.system.settings.values import File, Host, Names, Switch, Whole
 
 DEFAULT_TOPIC: Final = "_schemas"
 DEFAULT_PORT: Final = 8081
@@ -24,6 +24,8 @@ class RegistrySettings:
     """Where to listen; 0.0.0.0 for all addresses."""
     users: Path | None = setting("registry.users", File(), None)  # noqa: RUF009 - a declaration
     """A file of users, as for the console; None: no authentication."""
+    allows_anonymous: bool = setting("registry.allowAnonymous", Switch(), default=False)
+    """Clients without a login are wanted, so the registry and ``corral doctor`` do not warn of them."""
     hosts: frozenset[str] = setting("registry.hosts", Names(), frozenset())
     """Further names under which clients reach the registry, such as that of a proxy."""
     certificate: Path | None = setting("registry.certificate", File(), None)  # noqa: RUF009 - a declaration

@@ -1,18 +1,26 @@
-"""Corral's leader ends hanging transactions of librdkafka, with Apache's broker as their coordinator."""
+"""Hanging transactions with Apache's broker as their coordinator, or as the leader of their partition."""
 
 from __future__ import annotations
 
+import asyncio
+import json
 import shutil
 import signal
+import time
 
 import pytest
+from click.testing import CliRunner
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
 
+from corral.cli.main import corral
+from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
 from corral.testing import Server
-from tests.support.interop.kafka_brokers import APACHE, CORRAL, LIMIT_S
+from tests.support.interop.kafka_brokers import APACHE, CORRAL, LIMIT_S, KafkaBroker
 from tests.support.interop.kafka_cluster import KafkaCluster
 from tests.support.interop.kafka_load import everything
+from tests.support.kafka.batch_requests import outcomes, request_of
+from tests.support.kafka.running_broker import KafkaConnection
 from tests.support.waiting import wait_until
 from tests.support.zookeeper.expiry import expire_owner
 
@@ -60,3 +68,33 @@ def test_lost_markers_get_the_results_of_the_coordinator(tmp_path):
         leader.start()
         wait_until(lambda: len(visible()) > 1, "the transactions have ended", LIMIT_S)
         assert visible() == [1, 3]
+
+
+def test_the_commands_end_transactions_on_apaches_broker(tmp_path):
+    async def write_without_coordinator(port):
+        async with await KafkaConnection.connect(port) as client:
+            await client.create_topic("t")
+            for producer_id in (5, 6):
+                records = [Record(0, int(time.time() * 1000), None, b"%d" % producer_id)]
+                producer = {"producer_id": producer_id, "producer_epoch": 0, "base_sequence": 0}
+                request = request_of(build_batch(records, attributes=TRANSACTIONAL, **producer), transactional_id="x")
+                async with asyncio.timeout(LIMIT_S):
+                    while outcomes(await client.ask(request, 9))[0][0]:
+                        await asyncio.sleep(0.1)
+
+    with (
+        Server(in_process=False) as zookeeper,
+        KafkaBroker(APACHE, zookeeper.address, tmp_path, transaction_partition_verification_enable="false") as broker,
+    ):
+
+        def run(line):
+            result = CliRunner().invoke(corral, [*line.split(), "-b", broker.address], catch_exceptions=False)
+            assert result.exit_code == 0, result.output
+            return result.output
+
+        asyncio.run(write_without_coordinator(broker.port))
+        assert [json.loads(row)["hangs"] for row in run("transaction list t --json").splitlines()] == [True, True]
+        run("transaction abort t -p 0 --start-offset 0")
+        run("transaction commit t -p 0 --start-offset 1")
+        assert everything(broker.address, "t") == {0: [(1, 6)]}
+        assert "All is well" in run("cluster status")

@@ -7,12 +7,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
-from corral.cli.main import corral
 from corral.console.clusters import Place
 from corral.system.verify_results import results_directory, save_result
 from corral.testing import Broker, Server
+from tests.support.cli.recommendations import follow, message_of
 from tests.support.console.browser import new_page, running_browser, running_console
 
 pytestmark = pytest.mark.slow
@@ -21,9 +20,8 @@ pytestmark = pytest.mark.slow
 def verify(*options: str) -> dict:
     # The browser's driver has an event loop on this thread.
     with ThreadPoolExecutor() as pool:
-        return json.loads(
-            pool.submit(CliRunner().invoke, corral, ["cluster", "verify", "--json", *options]).result().stdout
-        )
+        command = message_of("console/static/views/verification.js", "cluster verify")
+        return json.loads(pool.submit(follow, command, "cluster verify", add=" ".join(["--json", *options])).result())
 
 
 def test_each_cluster_has_its_own_last_result(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -59,8 +59,7 @@ function ensemble(found) {
 function show(result) {
   const hint = h(
     "p.hint",
-    "The command ",
-    h("code", "cluster verify"),
+    h("code", "corral cluster verify"),
     " reads all replicas and all members of the ensemble. This page shows its last run by the console's user on the console's machine.",
   );
   if (!result) return [h("p.empty", "This cluster has not been verified from here."), hint];

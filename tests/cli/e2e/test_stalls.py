@@ -15,6 +15,7 @@ from corral.kafka.log.dirs.directory import LogDirectory
 from corral.kafka.server.coordinators import hanging_transactions
 from corral.kafka.transactions.hanging import Verdict
 from corral.testing import Broker
+from tests.support.cli.recommendations import follow
 from tests.support.waiting import LIMIT_S, wait_until
 
 pytestmark = pytest.mark.slow
@@ -58,9 +59,10 @@ def test_undecided_transactions_are_named_with_their_commands(monkeypatch, caplo
         broker.start()
         wait_until(lambda: run(broker, "cluster status", None).count("read_committed consumers wait") == 3)
         assert "would be aborted" in run(broker, "transaction abort orders -p 0 --start-offset 0 --dry-run")
-        for offset, command in enumerate(("abort", "commit", "abort")):
-            run(broker, f"transaction {command} orders -p 0 --start-offset {offset}")
-        assert "at offset 2 of orders-0 hangs" in caplog.text
+        follow(run(broker, "cluster status", 2), "transaction abort")
+        follow(run(broker, "cluster status", 2), "transaction commit")
+        (logged,) = re.findall(r".*at offset 2 of orders-0 hangs.*", caplog.text)
+        follow(logged, "transaction abort", broker.address)
         assert "All is well" in run(broker, "cluster status")
         assert [record.value for record in broker.records("orders")] == [b"b"]
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import TYPE_CHECKING
 
 from corral.ops.cluster.report import Condition, Finding
@@ -30,10 +31,11 @@ def hanging_transactions(undecided: Mapping[int, Sequence[UndecidedTransaction]]
     """The transactions that an operator has to end, from the lists of their leaders."""
     rows = [row for of_broker in undecided.values() for row in of_broker]
     for row in sorted(rows, key=lambda each: (each.topic, each.partition_index, each.start_offset)):
-        index, offset = row.partition_index, row.start_offset
+        topic, index, offset = shlex.quote(row.topic), row.partition_index, row.start_offset
         yield Finding(
             Condition.FAILING,
             f"the transaction of producer {row.producer_id} hangs: read_committed consumers wait at offset {offset} of"
             f" {row.topic}-{index}. Its result is not known: {row.reason}",
-            "end it as docs/kafka/outages.md#hanging-transactions describes",
+            f"run `corral transaction abort {topic} -p {index} --start-offset {offset}`; or, if you know that its"
+            f" producer has committed it, `corral transaction commit {topic} -p {index} --start-offset {offset}`",
         )

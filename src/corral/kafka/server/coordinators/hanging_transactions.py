@@ -231,10 +231,11 @@ class HangingTransactions:
     def _report(self, suspect: Suspect, problem: str) -> None:
         if problem != suspect.problem:
             suspect.problem = problem
+            (topic, index), _, _, start_offset = suspect.transaction
             log.error(
-                "%s hangs, and read_committed consumers wait there. Its result is not known: %s",
-                _name(suspect),
-                problem,
+                "%s hangs, and read_committed consumers wait there. Its result is not known: %s. End it with"
+                " `corral transaction abort %s -p %d --start-offset %d -b HOST:PORT`, or with commit in place of abort",
+                *(_name(suspect), problem, topic, index, start_offset),
             )
 
 

@@ -45,6 +45,17 @@ def test_a_column_of_csv_widens_and_keeps_its_values(tmp_path):
     assert stored_rows(tmp_path) == [("007",), ("1.50",), ("12",), ("5",), ("NA",)]
 
 
+@pytest.mark.extra("iceberg")
+def test_an_iceberg_table_gets_the_numbers_of_csv(tmp_path):
+    from corral.timeline.iceberg.link import Link
+
+    given = as_csv("distance", "price")
+    store(tmp_path, given, [sent(b"997,1.5", "4983,\N{MINUS SIGN}2".encode())], link=Link())
+    assert stored_rows(tmp_path) == [(997, 1.5), (4983, -2.0)]
+    store(tmp_path, given, [sent(b"NA,007")], link=Link())
+    assert stored_rows(tmp_path, "SELECT distance", "WHERE price = '007' OR price = '1.5'") == [("997",), ("NA",)]
+
+
 def test_an_existing_string_column_stays_one(tmp_path):
     store(tmp_path, short(rollup=False, dimensions="all"), [sent({"a": "997"})])
     store(tmp_path, as_csv("a", "new"), [sent(b"4983,1")])

@@ -37,8 +37,8 @@ class Call:
 
 Node = Name | Constant | Call
 
-TOKENS_MAX: Final = 500_000
-"""Of a statement or an expression: enough for a list of 200,000 values."""
+TOKENS_MAX: Final = 250_000
+"""Of a statement or an expression: enough for a list of 100,000 values, each of which takes about 7 KB."""
 _QUOTED_MAX: Final = 1000
 _TOKEN: Final = re.compile(
     r"""\s*(?:

@@ -26,6 +26,8 @@ pytest_plugins = [
     "tests.event_loops",
     "tests.timeouts",
     "tests.stalls",
+    "tests.stack_traces",
+    "tests.failed_tests",
     "tests.folder_times",
     "tests.selection",
     "tests.support.cli.followed",

@@ -69,6 +69,7 @@ coverage: $(READY)
 	-$(BIN)/coverage run -m pytest -m "not control and not soak" --timeout 1800 --numprocesses $(WORKERS) --dist loadfile $(ARGS)
 	$(BIN)/coverage combine --quiet
 	$(BIN)/coverage report
+	tools/sanitize.sh --coverage --numprocesses $(WORKERS)
 
 endure: $(READY)
 	ENSEMBLE_MINUTES=$(MINUTES) $(BIN)/pytest -s -m interop tests/interop/zookeeper/test_real_ensembles.py tests/interop/kafka/test_real_brokers.py $(ARGS)

@@ -1,13 +1,17 @@
 #!/usr/bin/env bash
 # Runs the tests of the C extension under AddressSanitizer and UndefinedBehaviorSanitizer. Arguments go to pytest.
 # With --threads as the first one, it runs the tests of the broker's threads under ThreadSanitizer instead.
+# With --coverage, it runs the same tests as without an option, and lists the lines of C that they do not reach.
 # It also checks the class of each slot that C uses.
 # The extension is built with all warnings as errors, into a copy of the package, so the installed one stays as it is.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-sanitizers=address,undefined level=-O1
-if [[ ${1:-} == --threads ]]; then
+sanitizers=address,undefined level=-O1 counting=()
+if [[ ${1:-} == --coverage ]]; then
+    level=-O0 counting=(--coverage -fprofile-update=atomic)
+    shift
+elif [[ ${1:-} == --threads ]]; then
     # Optimizing would take longer than these tests.
     sanitizers=thread level=-O0
     shift
@@ -22,7 +26,7 @@ trap 'rm -rf "$build"' EXIT
 
 # <sys/ioctl.h> has macros that glibc 2.40 and later define through <sys/epoll.h>, too: no name may collide with them.
 flags=(
-    -fPIC -std=c11 "$level" -g1 -fno-strict-aliasing -fvisibility=hidden
+    -fPIC -std=c11 "$level" "${counting[@]}" -g1 -fno-strict-aliasing -fvisibility=hidden
     -Wall -Wextra -Werror -Wno-missing-field-initializers
     "-fsanitize=$sanitizers" -fno-sanitize-recover=all -fno-omit-frame-pointer
     -DCHECK_SLOTS -D_GNU_SOURCE=1 -include sys/ioctl.h
@@ -62,3 +66,7 @@ fi
 "${run[@]}" -c 'import sys; from corral.system.native import NATIVE; assert NATIVE.__file__.startswith(sys.argv[1])' "$build"
 # Without capture, a sanitizer's report reaches the terminal although it ends the process.
 "${run[@]}" -m pytest --capture=sys "$@" "${tests[@]}"
+
+if ((${#counting[@]})); then
+    (cd "$build" && find native -name "*.gcno" -exec gcov --json-format --stdout {} +) | "$python" tools/c_coverage.py
+fi

@@ -377,6 +377,19 @@ def client(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Client]:
         cluster.close()
 
 
+@pytest.mark.parametrize("path", [nullcontext, in_threads, in_python])
+def test_a_replica_that_is_being_added_does_not_count_for_the_minimum(tmp_path: Path, path: Any) -> None:
+    with path():
+        cluster = ReplicaCluster(tmp_path, min_insync_replicas=2)
+        cluster.start(1)
+        for index, (replicas, adding) in enumerate([([1, 2], [2]), ([1, 2], []), ([1, 2, 3], [3])]):
+            cluster.lead(1, 0, [1], replicas=replicas, adding=adding, index=index)
+        client = Client(Server(cluster.brokers[1], has_authorizer=True))
+        for offset in range(3):
+            assert produce(client, b"v") == [(0, offset), *[(ErrorCode.NOT_ENOUGH_REPLICAS, -1)] * 2]
+        cluster.close()
+
+
 def produce(client: Client, value: bytes) -> list[tuple[int, int]]:
     client.write(frame_of(request_of(*[batch(value)] * 3), 9))
     return outcomes(messages.ProduceResponse.decode(client.responses()[0], 9, 5))

@@ -176,6 +176,7 @@ class Broker:
         topic: str = "t",
         index: int = 0,
         topic_id: bytes = TOPIC_ID,
+        adding: Iterable[int] = (),
     ) -> ErrorCode:
         """Say who leads a partition."""
         state = LeaderAndIsrPartitionState(
@@ -185,6 +186,7 @@ class Broker:
             isr=list(isr),
             partition_epoch=partition_epoch,
             replicas=list(replicas),
+            adding_replicas=list(adding),
         )
         topics = [LeaderAndIsrTopicState(topic_name=topic, topic_id=topic_id, partition_states=[state])]
         response = self.replicas.apply_leader_and_isr(LeaderAndIsrRequest(controller_epoch=1, topic_states=topics))

@@ -89,6 +89,12 @@ def pytest_runtest_teardown(item: pytest.Item) -> None:
         gc.collect()
 
 
+@pytest.fixture(scope="session", autouse=True)
+def user_state(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Commands keep their history and results there, and not in the developer's home directory."""
+    os.environ["XDG_STATE_HOME"] = str(tmp_path_factory.mktemp("state"))
+
+
 @pytest.fixture
 def own_name(request: pytest.FixtureRequest) -> str:
     """A name for a topic, group, znode or database on a shared server. No other test's name begins with it."""

@@ -12,6 +12,7 @@ from corral.kafka.server.phases.identity import Identity, identify
 from corral.kafka.server.phases.serving import Serving, build_serving
 from corral.kafka.server.phases.storage import Storage, open_storage
 from corral.kafka.server.shutdown import ControlledShutdown
+from corral.system import timeouts
 from corral.system.host import Machine
 from corral.system.polling import loop_backoff
 from corral.system.repeated_warnings import RateLimitedLog
@@ -30,8 +31,6 @@ if TYPE_CHECKING:
     from corral.kafka.server.quorum import Quorum
     from corral.system.errors import StorageError
 
-_JOIN_WAIT_MS: Final = 10_000
-"""How long a start waits until the controller has announced this broker."""
 _REGISTRATION_RETRY_S: Final = 0.2
 
 
@@ -99,7 +98,7 @@ class Broker:
         member, metadata, socket_server = serving.member, identity.metadata, identity.socket_server
         await socket_server.accept(serving.dispatcher, serving.coordinators.share_groups.disconnected)
         await self._register()
-        await member.topics.wait_until(lambda: metadata.is_alive(identity.node_id), _JOIN_WAIT_MS)
+        await member.topics.wait_until(lambda: metadata.is_alive(identity.node_id), round(timeouts.request_s() * 1000))
         await member.peers.settled()
         serving.coordinators.transactions.producer_ids.stock_up()
         socket_server.open_to_clients(member.controller.advertise)

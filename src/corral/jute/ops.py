@@ -98,6 +98,7 @@ class CreateMode(IntEnum):
             CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL,
         )
 
+    # Bypassed by C
     @property
     def has_ttl(self) -> bool:
         return self in (CreateMode.PERSISTENT_WITH_TTL, CreateMode.PERSISTENT_SEQUENTIAL_WITH_TTL)

@@ -1,4 +1,7 @@
-"""What a znode's stored ``ephemeralOwner`` says about its kind (sources: EphemeralType, EphemeralTypeEmulate353)."""
+"""What a znode's stored ``ephemeralOwner`` says about its kind (sources: EphemeralType, EphemeralTypeEmulate353).
+
+The C extension bypasses much of this module for ordinary requests.
+"""
 
 from __future__ import annotations
 

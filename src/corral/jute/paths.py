@@ -1,4 +1,7 @@
-"""The rules of znode paths. Paths are handled as their UTF-8 bytes; the root's own key is the empty path."""
+"""The rules of znode paths. Paths are handled as their UTF-8 bytes; the root's own key is the empty path.
+
+The C extension bypasses much of this module for ordinary requests.
+"""
 
 from __future__ import annotations
 

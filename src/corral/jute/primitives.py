@@ -17,6 +17,8 @@ record     its fields in order, nothing around them
 A Java writer encodes a character outside the basic plane, such as an emoji, as two surrogates of three bytes each. No
 strict reader of UTF-8 accepts that, not even Java's. So both encodings are read, and only UTF-8 is written, which every
 client can read. As in Java, other bytes that are not UTF-8 are read as U+FFFD.
+
+The C extension bypasses much of this module for ordinary requests.
 """
 
 from __future__ import annotations

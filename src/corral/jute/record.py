@@ -6,6 +6,8 @@
         version: Int
 
 gives both directions of the codec, equality and a repr. Runs of fixed-size fields are packed by one ``struct`` call.
+
+The C extension bypasses much of this module for ordinary requests.
 """
 
 from __future__ import annotations

@@ -62,6 +62,7 @@ class Backoff:
             pause = self._rng.uniform(pause * shortest_share, pause)
         return max(0.0, min(pause, self._deadline - self._clock()))
 
+    # Bypassed by C
     def reset(self) -> None:
         """Start again with the first pause, after a successful attempt. The deadline stays."""
         self._pause = 0.0

@@ -43,6 +43,7 @@ class Slice(NamedTuple):
     end_offset: int | None = None
     """The batches end before this offset. None if they reach as far as the reader has asked."""
 
+    # Bypassed by C
     @property
     def descriptor(self) -> int:
         return self.file.descriptor if self.file is not None else -1

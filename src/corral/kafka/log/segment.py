@@ -32,6 +32,7 @@ _SCAN_BYTES: Final = 4096
 """Read at once while looking for a batch: with small batches it holds the headers of several."""
 
 
+# Bypassed by C
 def read_headers(file: OpenFile, position: int, size: int) -> Iterator[tuple[int, BatchHeader]]:
     """The batches of a log file from a position up to ``size``, each with its own position.
 

@@ -1,4 +1,7 @@
-"""Reads and writes structures: a codec is built for each structure and version at its first use."""
+"""Reads and writes structures: a codec is built for each structure and version at its first use.
+
+The C extension bypasses much of this module for ordinary requests.
+"""
 
 from __future__ import annotations
 

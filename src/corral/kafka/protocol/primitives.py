@@ -2,6 +2,8 @@
 
 All numbers are big-endian. A *compact* string, byte array or array has its length + 1 as an unsigned varint in front,
 and 0 for null. The other ones have a fixed-size length, and -1 for null.
+
+The C extension bypasses much of this module for ordinary requests.
 """
 
 from __future__ import annotations

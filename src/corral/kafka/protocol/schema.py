@@ -12,6 +12,8 @@ so the constructor takes by name whatever differs from it.
 
 From the first *flexible* version on, lengths are compact and each structure ends with tagged fields: pairs of a number
 and bytes, which a peer that does not know the number skips.
+
+The C extension bypasses much of this module for ordinary requests.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """Parses every record of a batch, and keeps what the rules of a topic ask about.
 
 ``native/records/records.c`` does the same, about a hundred times as fast.
+
+The C extension bypasses much of this module for ordinary requests.
 """
 
 from __future__ import annotations

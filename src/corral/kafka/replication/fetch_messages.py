@@ -3,6 +3,8 @@
 A follower sends a request for nearly every record of its leader. The declared messages would take five times as long; a
 property test compares the two. Only flexible versions are known here, because older ones cannot tell a follower where
 its log parts from the leader's.
+
+The C extension bypasses much of this module for ordinary requests.
 """
 
 from __future__ import annotations

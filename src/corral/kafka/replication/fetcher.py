@@ -343,6 +343,7 @@ class Fetcher:
         self._replicate(results)
         self._fetch()
 
+    # Bypassed by C
     def _replicate(self, results: list[FetchedRecords]) -> None:
         if _native is not None and not self._quota.is_limited:
             _native.replicate_fetched(self, results)
@@ -352,6 +353,7 @@ class Fetcher:
             if partition is not None:
                 self._handle(partition, result)
 
+    # Bypassed by C
     def _key_of(self, result: FetchedRecords) -> PartitionKey:
         return result.topic or self._names.get(result.topic_id, ""), result.partition
 

@@ -259,6 +259,7 @@ class Partition:
         """Whether writes with all acknowledgements are accepted."""
         return len(self.isr) >= self.min_isr
 
+    # Twin in C: has_enough_replicas in native/broker/partition.c
     @property
     def min_isr(self) -> int:
         """The smallest ISR with which the high watermark advances.
@@ -545,6 +546,7 @@ class Partition:
         """The store has answered."""
         _notify(self._watchers)
 
+    # Bypassed by C
     def watch(self, watcher: Watcher, *, is_follower: bool = False) -> None:
         """Call the watcher at every change until :meth:`unwatch`. A follower waits for the end of the log."""
         (self._end_watchers if is_follower else self._watchers)[watcher] = None

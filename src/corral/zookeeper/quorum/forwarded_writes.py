@@ -37,6 +37,7 @@ class _Awaited:
 
     __slots__ = ("connection", "operation", "packet", "reply", "since_ms", "xid")
 
+    # Bypassed by C
     def __init__(self, connection: Connection, xid: int, operation: int, since_ms: int, packet: bytes) -> None:
         self.connection: Shared[Connection] = connection
         self.xid: Shared[int] = xid

@@ -140,6 +140,7 @@ def encode_identities(identities: tuple[tuple[str, str], ...]) -> bytes:
     return b"".join(parts)
 
 
+# Bypassed by C
 def pack_request(
     session_id: int, xid: int, operation: int, body: bytes, identities: Sequence[tuple[str, str]] | None = None
 ) -> bytes:
@@ -388,6 +389,7 @@ def decode_leader_info(data: bytes | None) -> Lineage | None:
         raise JuteError(str(error)) from None
 
 
+# Bypassed by C
 def decode_request(data: bytes | None) -> tuple[int, int, int, bytes]:
     """Session, xid, operation and body from the data of a REQUEST. Raises JuteError."""
     if data is None or len(data) < _REQUEST.size:

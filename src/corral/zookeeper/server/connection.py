@@ -177,6 +177,7 @@ class Connection(Channel):
         session = f" session {hex64(self.session.id)}" if self.session else ""
         return f"<Connection {self.peer[0]}:{self.peer[1]}{session}>"
 
+    # Bypassed by C
     @property
     def session_id(self) -> int:
         return 0 if self.session is None else self.session.id
@@ -510,6 +511,7 @@ class Connection(Channel):
         self.last_response_ms = context.now_ms
         self.latency.add(latency_ms, count)
 
+    # Bypassed by C
     def answer_write(self, xid: int, zxid: int, error: int, body: bytes, latency_ms: int) -> None:
         """Queue the reply to the write at the head of ``waiting``, and the replies to the reads behind it."""
         self.out.append(_REPLY_HEADER.pack(16 + len(body), xid, zxid, error))
@@ -588,6 +590,7 @@ class Connection(Channel):
         else:
             self.reply_error(xid, code)
 
+    # Bypassed by C
     def serve_request(self, xid: int, op: int, body: bytes) -> None:
         """Serve one request that the loop in :meth:`serve` does not handle itself."""
         if is_keeper_write := op in KEEPER_WRITES and self.context.has_keeper_writes():
@@ -633,6 +636,7 @@ class Connection(Channel):
         self.waiting.append((xid, op, body, weight))
         self._waiting_bytes += weight
 
+    # Bypassed by C
     def _read(self, xid: int, op: int, body: bytes) -> None:
         serve = READS.get(op)
         if serve is None:
@@ -654,6 +658,7 @@ class Connection(Channel):
             if reply:
                 self.out.append(reply)
 
+    # Bypassed by C
     def reply_error(self, xid: int, code: int) -> None:
         self.out.append(_REPLY_HEADER.pack(16, xid, self.tree.last_zxid, code))
 

@@ -259,6 +259,7 @@ class Database:
             self.txn_log.roll()
             self.snapshotter.start()
 
+    # Bypassed by C
     def append(self, zxid: int, entry: bytes) -> None:
         """Add a transaction to the next :meth:`flush`."""
         self.txn_log.append(zxid, entry)

@@ -61,6 +61,7 @@ _apply_plain: Final = None if NATIVE is None else NATIVE.apply
 """Applies and answers transactions as long as they are plain; see ``native/zookeeper/answers.c``."""
 
 
+# Bypassed by C
 def _flush_all(connections: dict[Connection, None]) -> None:
     for connection in connections:
         connection.flush()

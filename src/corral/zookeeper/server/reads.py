@@ -64,6 +64,7 @@ _TAILS: Final = {
 """The operations of a multiRead, each with what follows its path."""
 
 
+# Bypassed by C
 def _find(context: ConnectionContext, path: bytes | None) -> Znode:
     if path is None:
         raise MarshallingError
@@ -75,6 +76,7 @@ def _find(context: ConnectionContext, path: bytes | None) -> Znode:
     return node
 
 
+# Bypassed by C
 def _readable(
     context: ConnectionContext, connection: Connection, path: bytes | None, wanted: int = Permission.READ
 ) -> Znode:
@@ -84,6 +86,7 @@ def _readable(
     return node
 
 
+# Bypassed by C
 def _count(context: ConnectionContext, path: bytes | None, size: int) -> None:
     """Count a read of ``size`` bytes and a Stat, if metrics are asked for."""
     reads = context.tree.reads
@@ -91,6 +94,7 @@ def _count(context: ConnectionContext, path: bytes | None, size: int) -> None:
         count_bytes(reads, path, size + STAT_SIZE)
 
 
+# Bypassed by C
 def _path_and_watch(body: bytes) -> PathWatchRequest:
     """As ``PathWatchRequest.from_bytes``, in a third of the time, because reads are the most frequent requests."""
     try:
@@ -143,11 +147,13 @@ def _children(context: ConnectionContext, connection: Connection, request: PathW
     return names, node
 
 
+# Bypassed by C
 def _get_children(context: ConnectionContext, connection: Connection, body: bytes) -> bytes:
     names, _ = _children(context, connection, _path_and_watch(body))
     return names
 
 
+# Bypassed by C
 def _get_children2(context: ConnectionContext, connection: Connection, body: bytes) -> bytes:
     names, node = _children(context, connection, _path_and_watch(body))
     return names + node.refreshed()[-STAT_SIZE:]

@@ -2,6 +2,8 @@
 
 Counting is done per wake-up of a connection or per batch of writes, because counting each request would cost as much as
 serving it.
+
+The C extension bypasses much of this module for ordinary requests.
 """
 
 from __future__ import annotations

@@ -22,6 +22,7 @@ _apply_plain: Final = None if NATIVE is None else NATIVE.apply_entry
 """Applies an entry if that is plain work; see ``native/zookeeper/replay.c``."""
 
 
+# Bypassed by C
 def apply_entry(tree: DataTree, zxid: int, entry: bytes) -> tuple[int, int, int, int, bytes]:
     """Apply a transaction; returns session id, xid, type, and for the client the error code and the reply's body.
 

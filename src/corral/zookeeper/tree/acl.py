@@ -64,6 +64,7 @@ def _encoded_size(identities: Iterable[Identity]) -> int:
     return sum(8 + len(encode_text(scheme + name)) for scheme, name in identities)
 
 
+# Bypassed by C
 def check_expansion(size: int, entries: int) -> None:
     """Raise InvalidAclError if ``auth`` has added too many bytes or ACL entries to a request."""
     if size > EXPANSION_MAX_BYTES or entries > EXPANSION_MAX_ENTRIES:
@@ -179,6 +180,7 @@ class AclTable:
         """A sum over the ACLs of all znodes. It does not depend on their numbers, which differ between servers."""
         return sum(map(mul, self._checksums.values(), self._uses.values()))
 
+    # Bypassed by C
     def entries(self, acl_id: int) -> tuple[Acl, ...]:
         """The ACL of that number. An unknown number (a damaged snapshot) grants nothing to anyone but super."""
         return self._entries.get(acl_id, ())
@@ -280,6 +282,7 @@ class AccessControl:
         self._latest: tuple[tuple[Identity, ...], frozenset[Hashable]] = (), frozenset({_WORLD})
         """The identities of the latest check with an index, and their keys."""
 
+    # Bypassed by C
     def permits(self, acl: Sequence[Acl], wanted: int, identities: Sequence[Identity]) -> bool:
         """Whether one of ``identities`` is granted one of the permission bits ``wanted``."""
         if self.skip or acl is OPEN_ACL:

@@ -173,6 +173,7 @@ class DataTree:
         owner: int = STAT.unpack_from(node.body, len(node.body) - STAT_SIZE)[7]
         return owner
 
+    # Bypassed by C
     def persisted(self, path: bytes, node: Znode) -> tuple[int, int, int, int, int, int, int, int, int]:
         """czxid, mzxid, ctime, mtime, version, stored cversion, aversion, raw ephemeralOwner, pzxid."""
         body = node.body
@@ -272,6 +273,7 @@ class DataTree:
 
     # Transactions
 
+    # Bypassed by C
     def apply(self, txn_type: int, zxid: int, time_ms: int, session_id: int, record: bytes, start: int = 0) -> bytes:
         """Apply one transaction whose record begins at ``start``; returns the reply's body.
 
@@ -294,6 +296,7 @@ class DataTree:
         if zxid % DIGEST_LOG_INTERVAL == 0 and (not self.digest_log or self.digest_log[-1][0] != zxid):
             self.digest_log.append((zxid, self.digest))
 
+    # Bypassed by C
     def _apply_one(self, txn_type: int, zxid: int, time_ms: int, session_id: int, record: bytes, start: int) -> bytes:
         if txn_type == SET_DATA:
             return self._set_data(zxid, time_ms, record, start)
@@ -316,6 +319,7 @@ class DataTree:
             self._close_session(session_id, zxid, record, start)
         return b""
 
+    # Bypassed by C
     def _set_data(self, zxid: int, time_ms: int, record: bytes, start: int) -> bytes:
         at: int = start + 4 + _read_length(record, start)[0]
         path = record[start + 4 : at]
@@ -372,6 +376,7 @@ class DataTree:
             self.changes.append((EventType.NODE_DATA_CHANGED, path, self.acls.entries(node.acl), b"", OPEN_ACL))
         return body[-STAT_SIZE:]
 
+    # Bypassed by C
     def _create(self, txn_type: int, zxid: int, time_ms: int, session_id: int, record: bytes, start: int) -> bytes:
         path_length: int = LENGTH.unpack_from(record, start)[0]
         at = start + 4 + path_length
@@ -566,6 +571,7 @@ class DataTree:
             except NoNodeError:
                 continue
 
+    # Bypassed by C
     def _apply_multi(self, zxid: int, time_ms: int, session_id: int, record: bytes, start: int) -> bytes:
         txns = MultiTxn.decode(Reader(record, start)).txns or []
         out: list[bytes] = []
@@ -579,6 +585,7 @@ class DataTree:
         out = [self.apply_part(txn.type, zxid, time_ms, session_id, txn.data or b"") for txn in txns]
         return response_of(txns, out)
 
+    # Bypassed by C
     def apply_part(self, txn_type: int, zxid: int, time_ms: int, session_id: int, record: bytes) -> bytes:
         """Apply one operation of a multi; returns its header and its result for the response."""
         try:

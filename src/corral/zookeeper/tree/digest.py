@@ -4,6 +4,8 @@
     tree digest  = sum of the digests of all znodes but those below /zookeeper, modulo 2**64
 
 ``cversion`` and ``ephemeralOwner`` are the stored forms. The root's path counts as empty.
+
+The C extension bypasses much of this module for ordinary requests.
 """
 
 from __future__ import annotations

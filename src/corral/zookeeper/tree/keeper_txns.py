@@ -27,6 +27,7 @@ def label(op: int, path: bytes, records: int, *, is_single: bool) -> SubTxn:
     return SubTxn(CHECK, PathVersionRequest(name, records).to_bytes())
 
 
+# Bypassed by C
 def response_of(txns: Sequence[SubTxn], results: Sequence[bytes]) -> bytes:
     """The response for a successful multi, from the header and result of each record."""
     out = []

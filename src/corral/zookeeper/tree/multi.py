@@ -1,6 +1,8 @@
 """Prepares a transaction of several records: a multi, or one of ClickHouse Keeper's writes.
 
 Sources: PrepRequestProcessor, and Keeper's KeeperStorageImpl.cpp.
+
+The C extension bypasses much of this module for ordinary requests.
 """
 
 from __future__ import annotations

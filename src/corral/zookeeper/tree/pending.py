@@ -3,6 +3,8 @@
 Requests are prepared before those ahead of them are applied. The states they lead to are kept in generations: the batch
 that is being gathered and those that are under way to the log. When a batch has been applied its generation is dropped
 whole. Within its generation a state is changed in place; an older generation's is copied first.
+
+The C extension bypasses much of this module for ordinary requests.
 """
 
 from __future__ import annotations

@@ -112,6 +112,7 @@ Effect = tuple[Any, ...] | None
 """What the transaction changes: the arguments of ``DataTree.put``, ``add`` or ``remove``."""
 
 
+# Bypassed by C
 def _decode_create(op: int, body: bytes) -> tuple[bytes | None, int, int, int, Sequence[Acl] | None, int, int]:
     """The path of a create request, the ends of its path, data and ACL, and its ACL, flags and TTL in ms."""
     try:
@@ -429,6 +430,7 @@ class Preparer:
             head = LENGTH.pack(len(path)) + path + body[at:data_end] + encoded
         return head + tail, None if has_run_out else (path, parent_path, new, encoded, owner, cversion, zxid)
 
+    # Bypassed by C
     def _new_path(self, given: bytes, parent_path: bytes, parent: Pending, *, is_sequential: bool) -> bytes:
         """The path of a new znode, with its sequence number. Raises KeeperError if it cannot be created."""
         path = given
@@ -610,6 +612,7 @@ class Preparer:
         return self.tree.quotas.covering(path) is not None
 
 
+# Bypassed by C
 def error_record(code: int) -> bytes:
     """The record of the error transaction for a refused request."""
     out = bytearray()

@@ -40,6 +40,7 @@ class QuotaChecks:
         self._parsed.clear()
         self._of_multi.clear()
 
+    # Bypassed by C
     def begin_multi(self) -> None:
         self._of_multi.clear()
 

@@ -3,6 +3,8 @@
 A watcher is a connection. There are two tables from path to watchers: *data* watches (set by exists and getData) and
 *child* watches (set by getChildren). Persistent watches stand in both; persistent recursive ones in the data table
 only, so they never cause NodeChildrenChanged.
+
+The C extension bypasses much of this module for ordinary requests.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""What stands in the bodies of writes, as far as no declared record reads it."""
+"""What stands in the bodies of writes, as far as no declared record reads it.
+
+The C extension bypasses much of this module for ordinary requests.
+"""
 
 from __future__ import annotations
 

@@ -6,6 +6,8 @@ The reply to getData is kept ready, because reads are what the service is asked 
 
 The stat at its end is the znode's only copy of its metadata. What children change (cversion, pzxid, numChildren) is
 kept in :class:`Children` and written into the body when it is next read. A znode that never had a child has none.
+
+The C extension bypasses much of this module for ordinary requests.
 """
 
 from __future__ import annotations

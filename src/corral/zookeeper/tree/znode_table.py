@@ -6,6 +6,8 @@ Without the C extension the table is a dict. With it (``native/zookeeper/znode_t
   object stays in the table for as long as anybody refers to it.
 - The table grows in small steps. A dict copies all its entries at once, while all clients wait.
 - It may change during an iteration, so a snapshot needs no list of all paths.
+
+The C extension bypasses much of this module for ordinary requests.
 """
 
 from __future__ import annotations

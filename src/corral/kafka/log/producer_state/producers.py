@@ -128,6 +128,7 @@ class Producers:
             starts.append(next(iter(self._open.values())))
         return min(starts, default=None)
 
+    # Twin in C: is_next_batch in native/broker/producer_state.c
     def check(self, header: BatchHeader, *, must_begin: bool = False) -> WrittenBatch | None:
         """Check a batch of a client. Returns the earlier batch if this one repeats it; raises AppendError.
 
@@ -182,6 +183,7 @@ class Producers:
         skipped = (header.base_sequence - producer.last_sequence - 1) % SEQUENCES
         return header.producer_epoch == producer.epoch and 0 < skipped < SEQUENCES // 2
 
+    # Twin in C: is_valid_commit in native/broker/producer_state.c
     def check_marker(self, header: BatchHeader, marker: Marker, *, must_raise_epoch: bool = False) -> None:
         """Check the end of a transaction. Raises AppendError if an old coordinator or producer epoch sends it.
 
@@ -225,6 +227,7 @@ class Producers:
         if producer.transaction_start is None and header.is_transactional:
             producer.transaction_start = self._open[producer_id] = first_offset
 
+    # Twin in C: end_transaction in native/broker/producer_state.c
     def ended(self, header: BatchHeader, marker: Marker, offset: int) -> EndedTransaction | None:
         """Note the end of a transaction at an offset. None if the producer had none here."""
         producer_id = header.producer_id

@@ -1,6 +1,8 @@
 """Fetch requests and responses, cut by hand: records stay in their files, only the rest is written here.
 
 It does what the declared messages do, only faster; a property test compares the two.
+
+The C extension bypasses much of this module for ordinary requests.
 """
 
 from __future__ import annotations

@@ -30,6 +30,7 @@ _TURN_PARTITIONS: Final = 500
 """Partitions that one request reads in a turn of the event loop. Each takes 10 to 30 µs."""
 
 
+# Bypassed by C
 def fetch(
     context: FetchContext, answer: PendingResponse, data: memoryview, position: int, version: int, head: bytes
 ) -> None:
@@ -57,6 +58,7 @@ def bind_try_fetch(context: FetchContext) -> TryFetch:
     return never_fetch if _native is None else partial(_native.fetch, context)
 
 
+# Bypassed by C
 def _open_session(
     context: FetchContext, answer: PendingResponse, request: FetchData, version: int, head: bytes
 ) -> FetchSession | None:
@@ -89,6 +91,7 @@ class Fetch:
         "_wait_ms",
     )
 
+    # Bypassed by C
     def __init__(
         self,
         context: FetchContext,
@@ -115,6 +118,7 @@ class Fetch:
         self._gathered_bytes = 0
         session.is_woken = False
 
+    # Bypassed by C
     def start(self) -> None:
         """Answer at once, or wait for records."""
         if not (self._is_paced() and self._pause()):
@@ -145,6 +149,7 @@ class Fetch:
     def _plan_pause(self) -> None:  # Used by C
         self._answer.connection.next_fetch_ms = self._context.clock.monotonic_ms() + pause_ms(self._reader)
 
+    # Bypassed by C
     def _send_or_wait(self) -> None:  # Used by C
         session = self._session
         if self._has_enough() or self._request.max_wait_ms <= 0:
@@ -325,6 +330,7 @@ class Fetch:
         reader = self._reader
         return reader.is_complete or reader.size >= reader.needed or not self._session.positions
 
+    # Bypassed by C
     def _read_due(self, then: Callable[[], None]) -> None:
         """Read everything that is due."""
         self._begin()
@@ -334,6 +340,7 @@ class Fetch:
         else:
             self._read_rest(then, is_cold=False)
 
+    # Bypassed by C
     def _read_rest(self, then: Callable[[], None], *, is_cold: bool) -> None:
         """What a follower has got may end a transaction, whose markers make more partitions due."""
         reader, due = self._reader, self._session.due

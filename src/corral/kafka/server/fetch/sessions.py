@@ -55,6 +55,7 @@ class Position:
 
     __slots__ = ("has_moved", "is_idle", "known", "partition", "reads_store", "session", "wanted")
 
+    # Bypassed by C
     def __init__(self, session: FetchSession, wanted: Wanted) -> None:
         self.session: Shared[FetchSession] = session
         self.wanted: Shared[Wanted] = wanted
@@ -187,6 +188,7 @@ class FetchSession:
                 due[position] = None
         return selected
 
+    # Bypassed by C
     def update(self, request: FetchData) -> None:
         """Take over what a request changes."""
         if request.replica_epoch != self.replica_epoch:

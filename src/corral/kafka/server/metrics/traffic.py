@@ -88,6 +88,7 @@ class Traffic:
             if position.partition is not None:
                 self._count_fetched(position.partition, result, is_follower)
 
+    # Bypassed by C
     def _count_fetched(self, partition: Partition, result: FetchedPartition, is_follower: bool) -> None:  # Used by C
         topic = self._topics.get(partition.topic) or self._topic(partition.topic)
         topic.fetch_requests += 1

@@ -47,11 +47,13 @@ ProduceRun: TypeAlias = "Callable[[Connection, memoryview, int, int], int]"
 TryFetch: TypeAlias = "Callable[[Connection, memoryview, int, int], bool]"
 
 
+# Bypassed by C
 def never_produce(connection: Connection, data: memoryview, position: int, end: int) -> int:
     """A :attr:`Service.produce_run` that leaves everything to :meth:`Service.handle`."""
     return position
 
 
+# Bypassed by C
 def never_fetch(connection: Connection, data: memoryview, start: int, end: int) -> bool:
     """A :attr:`Service.try_fetch` that leaves everything to :meth:`Service.handle`."""
     return False
@@ -63,6 +65,7 @@ class PendingResponse:
 
     __slots__ = ("begun_ns", "connection", "handled_ns", "is_produce", "on_lost", "parts", "throttle_ms", "times")
 
+    # Bypassed by C
     def __init__(self, connection: Connection, *, is_produce: bool) -> None:
         self.connection: Shared[Connection] = connection
         self.is_produce: Shared[bool] = is_produce
@@ -257,10 +260,12 @@ class Connection(asyncio.BufferedProtocol):
         """See asyncio.BaseProtocol."""
         self._output.resume()
 
+    # Bypassed by C
     def get_buffer(self, sizehint: int) -> memoryview:
         """See asyncio.BufferedProtocol."""
         return self._buffers.shared if self._own is None else self._own[self._end :]
 
+    # Bypassed by C
     def buffer_updated(self, nbytes: int) -> None:
         """See asyncio.BufferedProtocol."""
         self.was_active = True
@@ -392,6 +397,7 @@ class Connection(asyncio.BufferedProtocol):
         self.is_closed = True
         reset(self._transport)
 
+    # Bypassed by C
     def _handle_frames(self, data: memoryview, position: int, end: int) -> None:  # Used by C
         """Handle the requests in ``data[position:end]``, and keep what is left."""
         pending = self._pending
@@ -484,6 +490,7 @@ class Connection(asyncio.BufferedProtocol):
             self._buffers.give_back(self._own)
             self._own = None
 
+    # Bypassed by C
     def resume(self) -> None:
         """Go on with requests that had to wait."""
         if self._own is not None and not self.is_closed and not self._is_handling:

@@ -7,6 +7,8 @@ must not wait for the disk. Slices are copied only when they are next, so a slow
 Where a connection is more than a socket, its transport has to send everything.
 
 A busy broker lets a network thread send the head of the queue. The code here continues where that thread has stopped.
+
+The C extension bypasses much of this module for ordinary requests.
 """
 
 from __future__ import annotations

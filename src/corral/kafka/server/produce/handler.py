@@ -71,6 +71,7 @@ class Unfinished(NamedTuple):
     """Set if the log has refused the first of the other batches."""
 
 
+# Bypassed by C
 def produce(
     context: ProduceContext, answer: PendingResponse, data: memoryview, position: int, version: int, head: bytes
 ) -> None:
@@ -247,6 +248,7 @@ class Produce:
             await work.next_turn()
             self.advance()
 
+    # Bypassed by C
     def _is_copy(self, partition: Partition) -> bool:
         """Whether the client copies the topic from another cluster."""
         return partition.log.config.corral_copied_by == (self._answer.connection.client_id or None)
@@ -289,6 +291,7 @@ class Produce:
             return refuse(data, ErrorCode.NOT_ENOUGH_REPLICAS, _UNKNOWN_START)
         return partition
 
+    # Bypassed by C
     def _append(
         self,
         partition: Partition,

@@ -9,6 +9,8 @@ The first batch may also have gone to another leader, or have been truncated. So
 does not begin at sequence number 0 gets a retriable error once. A client retries its oldest batch first: either the
 missing one comes then, or the refused batch was the oldest, as after a topic was created again. Demanding 0 with
 OUT_OF_ORDER_SEQUENCE_NUMBER would be a fatal error for such a producer in librdkafka.
+
+The C extension bypasses much of this module for ordinary requests.
 """
 
 from __future__ import annotations

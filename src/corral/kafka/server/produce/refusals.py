@@ -1,4 +1,7 @@
-"""Why the partitions of a Produce request are refused: ACLs, the format of a batch, and errors of the log."""
+"""Why the partitions of a Produce request are refused: ACLs, the format of a batch, and errors of the log.
+
+The C extension bypasses much of this module for ordinary requests.
+"""
 
 from __future__ import annotations
 

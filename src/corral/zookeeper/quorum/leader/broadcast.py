@@ -96,6 +96,7 @@ class Broadcast:
         self._committed = history.last_zxid
         self._syncs: deque[_Sync] = deque()
 
+    # Bypassed by C
     def append(self, zxid: int, entry: bytes) -> None:
         """Add a transaction to the next batch."""
         self._gathered.append((zxid, entry))

@@ -21,6 +21,7 @@ _HEADER_BYTES: Final = 32
 _KIND: Final = RECONFIG.to_bytes(4, "big")
 
 
+# Bypassed by C
 def is_reconfiguration(entry: bytes) -> bool:
     """Whether an entry of the log changes the members."""
     return entry[_HEADER_BYTES - 4 : _HEADER_BYTES] == _KIND

@@ -180,6 +180,7 @@ class LeaderServer(TermServer):
         uptime_ms = self.clock.monotonic_ms() - self.stats.started_ms
         yield from leader_figures(self._count_learners(), self._broadcast, self._broadcast.pending_syncs, uptime_ms)
 
+    # Bypassed by C
     def forwarded(
         self,
         session_id: int,

@@ -1,6 +1,8 @@
 """Whether an entry can be applied to a tree at all: asked of what others send, before it gets into a log.
 
 Recovery refuses a log with an entry that it cannot decode, and rightly so; then none may get there.
+
+The C extension bypasses much of this module for ordinary requests.
 """
 
 from __future__ import annotations

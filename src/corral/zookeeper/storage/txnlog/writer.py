@@ -117,6 +117,7 @@ class TxnLogWriter:
     def __repr__(self) -> str:
         return f"TxnLogWriter({str(self.directory)!r}, size_bytes={self.size_bytes})"
 
+    # Bypassed by C
     def append(self, zxid: int, entry: bytes) -> None:
         """Queue one entry, whose zxid is ``zxid``, for the next batch. Does no input or output."""
         entries = self._entries

@@ -313,9 +313,10 @@ class Operator(Story):
             coming = max(
                 (n for n, each in enumerate(records) if each[:3] == (direction.source, PARTITIONS[-1], key)), default=-1
             )
-            is_right = (
-                last == newest or coming >= newest or all(records[n].is_tombstone for n in (newest, max(last, coming)))
+            is_deleted = records[newest].is_tombstone and any(
+                records[n].is_tombstone for n in (last, max(last, coming))
             )
+            is_right = last == newest or coming >= newest or is_deleted
             require(
                 is_right,
                 Invariant.NEWEST,

@@ -137,7 +137,8 @@ class Operator(KafkaClient):
             if waiting and self.chance.random() < 0.3:
                 self._ledger.accepted.update(waiting)
                 self._count("accepts a loss")
-                await elect_leaders(self.routes, waiting, unclean=True)
+                # A partition without a running replica goes on waiting.
+                (await elect_leaders(self.routes, waiting, unclean=True)).split()
 
     def _count(self, what: str) -> None:
         self._trace.tell(self.host.name, what)

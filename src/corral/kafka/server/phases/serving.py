@@ -14,12 +14,12 @@ from corral.kafka.metadata.peer_features import NEW_TRANSACTIONS
 from corral.kafka.metadata.znodes import Registration
 from corral.kafka.quotas.throttling import Throttling
 from corral.kafka.replication.fetcher import Fetchers
+from corral.kafka.replication.incomplete_leaders import IncompleteLeaders
 from corral.kafka.replication.isr_expiry import IsrExpiry
 from corral.kafka.replication.isr_requests import IsrRequests
 from corral.kafka.replication.journal import TopicJournal
 from corral.kafka.replication.journal_loader import JournalLoader
 from corral.kafka.replication.log_summaries import LogSummaries
-from corral.kafka.replication.lost_heads import LostHeads
 from corral.kafka.replication.quotas import ReplicationQuotas
 from corral.kafka.replication.recopies import Recopies
 from corral.kafka.replication.removals import RemovalDelays
@@ -296,9 +296,9 @@ def _start_repairs(
     summaries = LogSummaries(storage.links, identity.node_id)
     context.stack.callback(summaries.close)
     withdraw_replica = partial(withdraw, storage.links, metadata, id_and_epoch)
-    lost_heads = LostHeads(summaries, metadata, withdraw_replica)
-    context.stack.callback(lost_heads.close)
-    replicas.on_leadership.append(lost_heads.leadership_changed)
+    incomplete_leaders = IncompleteLeaders(summaries, metadata, withdraw_replica)
+    context.stack.callback(incomplete_leaders.close)
+    replicas.on_leadership.append(incomplete_leaders.leadership_changed)
     wait_max_ms, lag_max_ms = config.logs.log_cleaner_replica_wait_max_ms, config.replication.replica_lag_time_max_ms
     storage.logs.removal_delay_ms = RemovalDelays(replicas, metadata, clock, wait_max_ms, lag_max_ms).of
     return Recopies(identity.node_id, storage.logs, metadata, summaries, withdraw_replica, clock)

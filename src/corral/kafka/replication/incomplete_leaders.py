@@ -29,7 +29,7 @@ _RETRY_FIRST_S: Final = 0.02
 _RETRY_MAX_S: Final = 1.0
 
 
-class LostHeads:
+class IncompleteLeaders:
     """See the module."""
 
     def __init__(
@@ -50,7 +50,7 @@ class LostHeads:
         if partition.is_leader and len(partition.replicas) == 1:
             _accept(partition)
         if partition.is_leader and (partition.log.lost_head_end or len(partition.replicas) > 1):
-            self._tasks[partition] = asyncio.create_task(self._resolve(partition), name="lost head")
+            self._tasks[partition] = asyncio.create_task(self._resolve(partition), name="incomplete leader")
 
     def close(self) -> None:
         """Ask no more."""

@@ -46,7 +46,7 @@ class History:
     doubts: dict[str, int] = field(default_factory=dict)
     """By host: from where a broker may distrust its log, because old files have come back."""
     has_lost_epochs: bool = False
-    """Whether a replica's list of leader epochs was damaged. The batches of a compacted log do not show them all."""
+    """Whether a mishap has changed a replica's leader epochs. The batches of a compacted log do not show them all."""
     given_up: dict[int, Batch] = field(default_factory=dict)
     """The batches of excused losses. Those in a gap of the leader's log return with a replica that has them."""
 

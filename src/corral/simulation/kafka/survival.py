@@ -108,7 +108,8 @@ class Survival:
         """Whether every replicated record must be synced on some disk, so that no power failure excuses a loss."""
         self._ends: dict[History, int] = {}
         self._segment_ends: dict[History, dict[int, int]] = {}
-        """Both are of the computer that is about to have a mishap."""
+        self._epoch_files: dict[History, list[bytes]] = {}
+        """All three are of the computer that is about to have a mishap."""
         self._to_keep: list[tuple[History, Batch]] = []
         ledger.on_undecidable = self._undecidable
         for each in brokers:
@@ -132,6 +133,7 @@ class Survival:
         self._check_kept()
         self._ends = {each: _intact_end(broker, each) for each in self._histories()}
         self._segment_ends = {}
+        self._epoch_files = {each: _epoch_files(broker, each) for each in self._ends}
         for history, end in self._ends.items():
             self._segment_ends[history] = _sealed_ends(broker, history)
             if end < history.end_offset and (best := self._best_end(history)) < history.end_offset:
@@ -167,8 +169,7 @@ class Survival:
             if end < min(before, history.holes.get(name, history.end_offset)):
                 history.holes[name] = end
         damage = mishap.damage
-        if damage and damage.path.match(f"{history}/leader-epoch-checkpoint"):
-            history.has_lost_epochs = True
+        history.has_lost_epochs |= _epoch_files(broker, history) != self._epoch_files[history]
         if damage and damage.path.parent.name == str(history) and history.is_compacted and not damage.removes:
             # Nothing shows which of a segment and the manifest is the old one.
             if damage.path.name == "corral-manifest" and damage.path.stat().st_size and not damage.offset:
@@ -245,6 +246,11 @@ class Survival:
 def _intact_end(broker: BrokerComputer, history: History) -> int:
     end = max(history.intact_end(volume / str(history)) for volume in broker.volumes)
     return min(end, history.holes.get(broker.host.name, end), history.doubts.get(broker.host.name, end))
+
+
+def _epoch_files(broker: BrokerComputer, history: History) -> list[bytes]:
+    paths = (volume / str(history) / "leader-epoch-checkpoint" for volume in broker.volumes)
+    return [path.read_bytes() for path in paths if path.exists()]
 
 
 def _segments(broker: BrokerComputer, history: History) -> list[tuple[int, str]]:

@@ -105,6 +105,19 @@ def test_a_copy_from_before_a_compaction_is_noticed(tmp_path):
     assert findings(tmp_path, COMPACTED) == (0, 4, True)
 
 
+@pytest.mark.parametrize("offset", [0, 4])
+def test_a_segment_that_compaction_has_emptied_is_not_missed(tmp_path, offset):
+    write(tmp_path, COMPACTED)
+    manager, log = start(tmp_path, COMPACTED)
+    put(log, [offset, offset + 1])
+    compact(log)
+    manager.close()
+    (segment,) = files(tmp_path, offset, "log")
+    assert not segment.stat().st_size
+    segment.unlink()
+    assert findings(tmp_path, COMPACTED) == NOTHING
+
+
 def test_an_old_manifest_is_no_loss(tmp_path):
     write(tmp_path, COMPACTED)
     old = (tmp_path / "t-0" / FILE).read_bytes()

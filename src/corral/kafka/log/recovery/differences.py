@@ -23,6 +23,18 @@ class Differences(NamedTuple):
     """The base offsets of the oldest segments, if their files are there and have lost all records."""
     has_lost_end: bool
 
+    @property
+    def start_offset(self) -> int:
+        """Where the files should begin. Segments that compaction has emptied are not missed."""
+        start, entries = self.manifest.start_offset, self.manifest.segments
+        if self.manifest.has_lost_head or not entries or entries[0].base_offset > start:
+            return start
+        return max(start, next((each.base_offset for each in entries if each.size), self.manifest.closed_end))
+
+    def without_empty(self, base_offsets: Collection[int]) -> set[int]:
+        """Those of some segments that may have had records."""
+        return set(base_offsets) - {each.base_offset for each in self.manifest.segments if not each.size}
+
     def gap_offsets(self, gaps: Collection[tuple[int, int]], start_offset: int) -> list[int]:
         """Where each range stops being intact. Without a gap that its batches show, none of it is."""
         return [

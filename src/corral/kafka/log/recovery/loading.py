@@ -196,7 +196,8 @@ class _Loading:
             end = self._find_end(segments[-1])
         epochs, has_epochs = self._load_epochs(sizes, end)
         first = segments[0].base_offset
-        start = max(last_stop.start_offset, min(first, manifest.content.start_offset, *lost))
+        with_records = differences.without_empty(lost)
+        start = max(last_stop.start_offset, min(first, differences.start_offset, *with_records))
         if end < start:
             log.warning("%s: the log ends at %d, before its start %d: it is empty now", self._directory, end, start)
             for segment in segments:
@@ -218,7 +219,7 @@ class _Loading:
         wrong = self._update_epochs(epochs, segments, None if has_epochs else segments[0], unchecked, start, end)
         wrong += self._unconfirmed_skip(segments[-1], last_stop, end)
         ends.update(after for _, after in differences.ranges)
-        evidence = gaps.Evidence({offset for offset in lost if offset > first}, ends, wrong)
+        evidence = gaps.Evidence({offset for offset in with_records if offset > first}, ends, wrong)
         gap_offset = self._find_gap(segments, checked, evidence, differences, known, last_stop, end)
         synced = [each for each in segments if each not in checked]
         doubtful = aborts.find_doubtful(synced, differences.manifest, reads_unknown=reads_unknown)

@@ -314,6 +314,13 @@ class RandomOperator:
         return lambda: self._task._is_there(wanted[0][0].replace("\n", "")) and not self._is_busy()
 
     def _is_busy(self):
+        # A task looks for the tables that the target lacks only when it has nothing else to do.
+        listed = self._target.run(
+            "SELECT CONCAT(table_schema, '.', table_name) FROM information_schema.tables"
+            f" WHERE table_schema LIKE '{self._name}%'"
+        )
+        if self._task.settings.first_copy and not {(self._copy_of(each),) for each in self._selected()} <= {*listed}:
+            return True
         pattern = """'"doubt": "[^"]|"is_altered": true'"""
         with suppress(pymysql.ProgrammingError):
             where = f"task = '{self._name}' AND mark REGEXP {pattern}"

@@ -717,15 +717,5 @@ BUGS = (
     Bug(ephemerals_left_behind, ("kill",), 5, Invariant.DIGEST),
     Bug(ephemerals_left_behind, ("kill",), 5, Invariant.REPLICAS, settings=NO_DIGESTS),
     Bug(damage_taken_for_the_end, ("bad sector", "kill"), 20, Invariant.DAMAGE),
-    Bug(
-        snapshot_kept_after_truncation,
-        ("isolate the leader", "kill several"),
-        150,
-        Invariant.PROGRAM,
-        clients=2,
-        seconds=6.0,
-        settings=NOT_KEPT,
-        seed=1,
-    ),
     Bug(replies_overtake_each_other, ("kill",), 5, Invariant.PROGRAM),
 )

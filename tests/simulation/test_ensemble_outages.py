@@ -18,7 +18,7 @@ from corral.zookeeper.quorum.divergence import Divergence
 from corral.zookeeper.server.admin.metrics import set_aside_metric
 from corral.zookeeper.storage.files import list_logs, list_snapshots
 from corral.zookeeper.storage.set_aside import KEPT, Kind, list_set_aside, make_room
-from tests.simulation.deliberate_bugs import empty_voter_votes
+from tests.simulation.deliberate_bugs import empty_voter_votes, snapshot_kept_after_truncation
 
 Harm = Callable[[Member], object]
 
@@ -112,6 +112,22 @@ def test_a_losing_history_is_set_aside(
     monkeypatch.setattr(Divergence, "set_aside", lambda self, zxid: None)
     verdict, _ = play(tmp_path / "wrong", harms, late_s=0.5)
     assert verdict.violations[0].startswith("SetAside")
+
+
+@pytest.mark.parametrize("has_bug", [False, True])
+def test_a_snapshot_with_proposals_goes_when_they_are_cut_off(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_bug: bool
+) -> None:
+    """The leader's disk hangs, so nothing is committed. A follower restarts, and writes a snapshot of all it has."""
+    if has_bug:
+        snapshot_kept_after_truncation(monkeypatch)
+    simulation = Simulation(1, Scenario(clients=2, seconds=1.6, faults=False, pause_s=0.04), tmp_path)
+    follower, _, leader = simulation.members
+    simulation.timeline.after(0.7, lambda: setattr(leader, "disk_hangs_until", 1.4))
+    simulation.timeline.after(1.0, lambda: (follower.kill(), follower.start()))
+    with watched_logs(simulation.trace, (), shown=False):
+        violations = simulation.run().violations
+    assert ["cut back to zxid" in each for each in violations] == [True] * has_bug
 
 
 def test_tails_are_bounded_and_push_no_history_out(tmp_path: Path) -> None:

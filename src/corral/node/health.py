@@ -6,7 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from corral.kafka.server.quorum import QuorumError
-from corral.system.quorum_view import QuorumHealth
+from corral.system.quorum_view import Content, QuorumHealth
 from corral.system.safe_stop import quorum_obstacles
 
 if TYPE_CHECKING:
@@ -29,7 +29,8 @@ async def quorum_health(quorum: QuorumClient, node: NodeSettings) -> QuorumHealt
     own_addresses = [node.own_address] if node.is_controller else []
     view, own = await asyncio.gather(quorum_view(quorum), quorum.dialer.statuses(own_addresses))
     is_up = any(status.leader_id is not None for status in own) if node.is_controller else None
-    return QuorumHealth(None if view is None else view.leader, view, is_up)
+    content = Content.of(own[0].content) if own else None
+    return QuorumHealth(None if view is None else view.leader, view, is_up, content)
 
 
 async def node_obstacles(quorum: QuorumClient, node_id: int) -> list[Obstacle]:

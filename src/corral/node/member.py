@@ -211,6 +211,7 @@ class Member:
             epoch=peer.history.current_epoch if peer.term is None else peer.term.epoch,
             has_cluster_acls=any(admission.has_cluster_acls() for admission in self._admissions),
             last_zxid=peer.history.last_zxid,
+            content=peer.report().content,
             learners={learner.sid: learner.acknowledged for learner in learners if learner.is_synced},
         )
 

@@ -34,6 +34,8 @@ class MemberStatus(NamedTuple):
     """Whether ``allow.everyone.if.no.acl.found`` does not open the controller listeners."""
     has_kraft_metadata: bool = False
     """Whether it has started with metadata to import, so that empty voters must not begin the cluster."""
+    content: str | None = None
+    """What comparing its tree with those of the other controllers has shown; a value of ``Content``."""
 
     def quorum_state(self) -> QuorumState:
         """Call it only on the status of the leader."""

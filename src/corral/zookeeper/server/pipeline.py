@@ -369,7 +369,9 @@ class WritePipeline:
             return
         self._update_batch_min()
         self._before_commit(transactions)
-        self._commitment.commit(self._committed)
+        # The server stops if it cannot record the epoch of these transactions.
+        if not self._is_stopped:
+            self._commitment.commit(self._committed)
 
     @property
     def _share(self) -> float:

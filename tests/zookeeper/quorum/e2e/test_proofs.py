@@ -16,15 +16,16 @@ from corral.jute.records import SetDataTxn
 from corral.ops.datadir.initialize import write_seed
 from corral.system.quorum_view import WITHDRAWN, Content
 from corral.testing import Server
-from corral.zookeeper.program import make_peer
+from corral.zookeeper.program import make_peer, make_program
 from corral.zookeeper.quorum.capabilities import Capability
 from corral.zookeeper.quorum.ensemble import Ensemble
 from corral.zookeeper.quorum.peer import Peer
-from corral.zookeeper.server.config import load
+from corral.zookeeper.server.config import from_properties, load
 from corral.zookeeper.server.config.membership import ClientAddress
 from corral.zookeeper.storage.backup import read_backup
 from corral.zookeeper.storage.epochs import EPOCH_JUMP
 from corral.zookeeper.storage.files import list_snapshots
+from corral.zookeeper.storage.recovery import recover
 from corral.zookeeper.storage.set_aside import KEPT, Kind, list_set_aside
 from corral.zookeeper.tree.acl import encode_acl
 from corral.zookeeper.tree.datatree import DataTree
@@ -121,6 +122,25 @@ async def test_a_standalone_server_jumps_once(tmp_path: Path) -> None:
         with Server(data_dir=tmp_path / "1") as server:
             async with client(server.address) as zk:
                 assert (await zk.create(path)).stat.czxid >> 32 == 1 + EPOCH_JUMP
+
+
+async def test_a_standalone_server_logs_nothing_if_it_cannot_record_its_epoch(tmp_path: Path) -> None:
+    async with members(tmp_path) as them:
+        await leave_1_behind(them)
+    database = tmp_path / "1" / "version-2"
+    (database / "lineage.tmp").mkdir()
+    server = make_program(
+        from_properties(
+            {"dataDir": str(tmp_path / "1"), "clientPort": str(them.ports[1]), "clientPortAddress": "127.0.0.1"}
+        )
+    )
+    await server.start()
+    writing = asyncio.create_task(put(them.hosts(1)))
+    await server.stopped.wait()
+    writing.cancel()
+    await asyncio.wait([writing])
+    assert "lineage" in str(server.failed)
+    assert recover(database, database, EXTENDED).tree.last_zxid >> 32 == 1
 
 
 @pytest.mark.parametrize("writes", [1, 3])

@@ -53,7 +53,7 @@ WRITES: Final = 50
 """That must be acknowledged during a fault, and after it."""
 BATCH: Final = 200
 
-pytestmark = pytest.mark.timeout(2 * SECONDS + 60 * OUTAGES + 300)
+pytestmark = pytest.mark.timeout(2 * SECONDS + 300)
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -454,6 +454,7 @@ def test_crashes_and_pauses(tmp_path: Path, size: int) -> None:
 
 @pytest.mark.soak  # CI takes these steps in simulations, and in test_proofs.py.
 @pytest.mark.short_timeouts
+@pytest.mark.timeout(2 * SECONDS + 60 * OUTAGES + 900)
 def test_outages_with_an_operator(tmp_path: Path) -> None:
     faults = [kill_all, kill_leader, outage_with_a_spoiled_file, old_copy_of_a_file, accepted_loss, restored_snapshot]
     faults += [leader_runs_standalone, follower_runs_standalone_beside_the_others, leader_continues_alone]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from pathlib import Path
 
@@ -9,6 +10,10 @@ import pytest
 from click.testing import CliRunner, Result
 
 from corral.cli.main import corral
+from corral.kafka.admin.acls import AclBinding, create_acls
+from corral.kafka.client.client import KafkaClient
+from corral.kafka.client.properties import ClientProperties
+from corral.kafka.security.acls import Entry, Operation, Pattern, PatternType, Permission, ResourceType
 from corral.testing import Cluster
 from tests.support.move.virtual import Producer
 from tests.support.waiting import wait_until
@@ -44,6 +49,9 @@ def test_a_damaged_replica_is_found_and_copied_again(tmp_path: Path, monkeypatch
         result = verify(*brokers)
         assert result.exit_code == 1
         assert result.stdout.startswith(f"t-0: differs at offset 1: the batch has a wrong CRC on broker {bad}\n")
+        good = next(each for each in cluster.brokers if each != bad)
+        refused = verify(*brokers, "--recopy", f"t-0:{good}").stdout
+        assert f"t-0 is not copied again from broker {bad}: the batch at offset 1 has a wrong CRC there" in refused
         found = json.loads(verify(*brokers, "--recopy", f"t-0:{bad}", "--json").stdout)
         assert found["recopies"] == [{"topic": "t", "partition": 0, "broker": bad, "error": None}]
         wait_until(lambda: verify(*brokers).exit_code == 0, "the new copy is equal")
@@ -53,6 +61,27 @@ def test_a_damaged_replica_is_found_and_copied_again(tmp_path: Path, monkeypatch
         result = verify(*brokers)
         assert result.exit_code == 3
         assert result.stdout.startswith(f"t-0: not compared: the replica is not in sync on broker {bad}\n")
+
+
+def test_topics_that_may_be_hidden_are_no_success() -> None:
+    async def allow_only_replication() -> None:
+        entry = Entry("User:ANONYMOUS", "*", Operation.CLUSTER_ACTION, Permission.ALLOW)
+        binding = AclBinding(Pattern(ResourceType.CLUSTER, "kafka-cluster", PatternType.LITERAL), entry)
+        async with KafkaClient(ClientProperties(bootstrap_servers=cluster.address)) as client:
+            (await create_acls(client, [binding])).complete()
+        await asyncio.sleep(1)
+
+    settings = {
+        "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer",
+        "allow.everyone.if.no.acl.found": "true",
+    }
+    with Cluster(1, properties=settings) as cluster:
+        cluster.create_topic("t")
+        asyncio.run(allow_only_replication())
+        result = verify("-b", cluster.address)
+        assert result.exit_code == 3
+        assert "not compared: topics may be hidden from this user" in result.stdout
+        assert verify("-b", cluster.address, "--topic", "t").exit_code == 0
 
 
 def test_an_unusable_home_costs_only_the_consoles_copy(

@@ -96,6 +96,17 @@ async def test_a_difference_is_found_while_clients_write(ensemble: Ensemble, pla
     assert f"on {ensemble.addresses[4]}" in result.reason
 
 
+async def test_a_wrong_list_of_children_is_found(ensemble: Ensemble) -> None:
+    async def damage(peer) -> None:
+        children = peer.history.tree.nodes[b"/app"].children
+        children.listing = children.listing.replace(b"b", b"c")
+
+    assert (await verify(ensemble.address)).verdict is Verdict.EQUAL
+    ensemble._call(4, "damage", damage)
+    result = await verify(ensemble.address)
+    assert (result.verdict, result.path) == (Verdict.DIFFERS, "/app"), result
+
+
 async def test_writes_raise_no_alarm(ensemble: Ensemble) -> None:
     writers = [asyncio.create_task(write(address, random.Random(sid))) for sid, address in ensemble.addresses.items()]
     results = [await verify(ensemble.address) for _ in range(5)]

@@ -10,11 +10,13 @@ import zlib
 import pytest
 
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.records.batch import Record, build_batch
 from corral.kafka.records.compression import Codec
 from corral.ops.verify import keys
 from corral.ops.verify.batches import decode_records, split_batches
 from corral.ops.verify.meter import Meter
+from corral.ops.verify.repair import Recopy, check_source
 from corral.ops.verify.results import PartitionResult, Verdict
 from corral.ops.verify.topics import TopicVerifier
 from tests.support.kafka.scripted_replicas import Log, ScriptedReplicas, batch, marker
@@ -68,6 +70,11 @@ EQUAL = {
     "over retention.bytes": lambda: (PLAIN | {"retention.bytes": "200"}, Log(ten()), Log(ten()[2:], start=4)),
     "aborted": lambda: (PLAIN, Log(two_transactions(), aborted=ABORTED), Log(two_transactions(), aborted=ABORTED)),
     "open on all": lambda: (PLAIN, Log(ten(), stable=2), Log(ten(), stable=2)),
+    "open on all, from before one's start": lambda: (
+        DAY,
+        Log(ten(age_s=1e5), stable=2),
+        Log(ten(age_s=1e5)[2:], start=4, stable=4),
+    ),
     "an older value is gone": lambda: (
         COMPACT,
         Log([batch(0, "a=1", "b=1"), batch(2, "a=2")]),
@@ -164,6 +171,14 @@ DIFFERENT = {
         None,
         "missing on broker 3",
     ),
+    "above an open transaction, compacted": lambda: (
+        COMPACT,
+        Log(ten(), stable=2),
+        Log(changed(3), stable=2),
+        6,
+        None,
+        "missing on broker 3",
+    ),
     "no transaction index": lambda: (
         PLAIN,
         Log(two_transactions(), aborted=ABORTED),
@@ -221,6 +236,12 @@ NOT_COMPARED = {
     "no ACL": lambda: (PLAIN, *[Log(ten(), error=ErrorCode.TOPIC_AUTHORIZATION_FAILED)] * 2, "lacks READ"),
     "behind": lambda: (PLAIN, Log(ten()), Log(ten()[:2], end=4), "only up to offset 4 of 10"),
     "unknown settings": lambda: (None, Log(ten()), Log(changed(2)), "DESCRIBE_CONFIGS"),
+    "retention has passed a hanging transaction": lambda: (
+        PLAIN,
+        Log(ten()[2:], start=4),
+        Log(ten()[2:], start=4, stable=4),
+        "open on broker 3, and not on brokers 1, 2",
+    ),
 }
 
 
@@ -255,6 +276,29 @@ async def test_what_cannot_be_read_is_no_success(name: str) -> None:
 async def test_an_absent_replica_hides_no_difference_of_the_others() -> None:
     result = await result_of(ScriptedReplicas([Log(ten()), Log(changed(2)), Log([], is_down=True)], PLAIN))
     assert (result.verdict, result.replicas) == (Verdict.DIFFERS, (1, 2))
+
+
+@pytest.mark.parametrize(
+    ("settings", "source", "replaced", "words"),
+    [
+        (PLAIN, ten, lambda: changed(1), None),
+        (PLAIN, lambda: changed(3), lambda: changed(3), None),
+        (COMPACT, lambda: changed(3), ten, None),
+        (PLAIN, lambda: changed(3), lambda: changed(1), "lacks the offsets 6 to 7"),
+        (PLAIN, lambda: changed(4), lambda: changed(1), "lacks the offsets 8 to 9"),
+        (COMPACT, lambda: changed(3, ten()[3][:-2] + b"XX"), lambda: changed(1), "offset 6 has a wrong CRC"),
+    ],
+)
+async def test_no_replica_is_replaced_by_a_worse_one(settings, source, replaced, words: str | None) -> None:
+    for broker, logs in ((2, [source(), replaced()]), (1, [replaced(), source()])):
+        client = ScriptedReplicas([Log(batches, end=10) for batches in logs], settings)
+        refusal = await check_source(client, Recopy(TopicPartition("t", 0), broker), Meter())
+        assert refusal is None if words is None else words in refusal
+
+
+async def test_a_source_that_cannot_be_read_replaces_no_replica() -> None:
+    client = ScriptedReplicas([Log(ten(), error=ErrorCode.KAFKA_STORAGE_ERROR), Log(ten())], PLAIN)
+    assert "broker 1 cannot be read" in await check_source(client, Recopy(TopicPartition("t", 0), 2), Meter())
 
 
 async def test_a_follower_may_delete_records_a_moment_after_its_leader() -> None:

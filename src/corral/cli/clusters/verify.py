@@ -9,7 +9,7 @@ import time
 from collections import Counter
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
@@ -35,7 +35,11 @@ from corral.system.settings.values import LONG_MAX
 from corral.system.verify_results import save_result
 
 if TYPE_CHECKING:
+    from collections.abc import Coroutine
+
     from corral.ops.cluster.members import Remote
+
+T = TypeVar("T")
 
 EXIT_STATUS: Final = {Verdict.EQUAL: 0, Verdict.DIFFERS: 1, Verdict.NOT_COMPARED: INCOMPLETE}
 _LOGIN: Final = "--command-config -X"
@@ -104,9 +108,12 @@ def verify(
             target = None
         with report_errors(ConfigError, ValueError):
             access = _choose_access(target, cluster, zookeeper, client_configuration, has_topics=bool(topics))
-        result = asyncio.run(_with_progress(access, topics, Meter(throttle)))
+        meter = Meter(throttle)
+        result = asyncio.run(_with_progress(verify_cluster(access.brokers, access.ensemble, meter, topics), meter))
         if recopies and access.brokers is not None:
-            result["recopies"] = asyncio.run(recopy_unequal(access.brokers, recopies, result["partitions"]))
+            meter = Meter(throttle)
+            repair = recopy_unequal(access.brokers, recopies, result["partitions"], meter)
+            result["recopies"] = asyncio.run(_with_progress(repair, meter))
     try:
         save_result(result)
     except (OSError, DiskError, RuntimeError) as error:
@@ -151,8 +158,8 @@ def _choose_access(
     return access
 
 
-async def _with_progress(access: Access, topics: tuple[str, ...], meter: Meter) -> dict[str, Any]:
-    work = asyncio.create_task(verify_cluster(access.brokers, access.ensemble, meter, topics))
+async def _with_progress(reading: Coroutine[Any, Any, T], meter: Meter) -> T:
+    work = asyncio.create_task(reading)
     rate = RecentRate(_LINE_S, time.monotonic)
     rate.update(0)
 

@@ -117,7 +117,8 @@ def _reading(znode: Any, access: Any, listing: Any) -> _Reading:
     if isinstance(listing, str):
         return _Reading((znode, access, listing), [])
     stat = listing.stat
-    return _Reading((znode, access, (stat.czxid, stat.pzxid, stat.cversion, stat.num_children)), listing.names)
+    children = stat.czxid, stat.pzxid, stat.cversion, stat.num_children, hash(frozenset(listing.names))
+    return _Reading((znode, access, children), listing.names)
 
 
 class _Walk:

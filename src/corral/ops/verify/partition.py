@@ -11,12 +11,11 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.admin.configs import ConfigResource, ConfigType, describe_configs
-from corral.kafka.protocol.partitions import EARLIEST
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.ops.verify.batches import decode_records
 from corral.ops.verify.keys import KeyLog
 from corral.ops.verify.lockstep import Comparison, all_of, windows
-from corral.ops.verify.replica import EARLIEST_LOCAL, LATEST_TIERED
+from corral.ops.verify.replica import LATEST_TIERED
 from corral.ops.verify.results import DifferenceError, MovedError, NotComparableError, UnreadableError, name_brokers
 from corral.system import timeouts
 
@@ -103,17 +102,28 @@ class PartitionAttempt:
         late = await self._unexplained_starts(start) if common > start else {}
         self._check_starts(start, {broker: None for broker, size in late.items() if size is None})
         # A transaction that began before a replica's first offset is open from there on.
-        stuck = {broker: offset for broker, offset in stuck.items() if offset > common or not common}
+        early = {broker for broker, offset in stuck.items() if common and offset <= common}
+        if early and stable > common:
+            # It may be hanging. But a replica that was copied after its records had expired cannot know of it.
+            others = name_brokers(each.broker for each in replicas if each.broker not in early)
+            raise MovedError(f"an old transaction is open on {name_brokers(early)}, and not on {others}")
+        stuck = {broker: offset for broker, offset in stuck.items() if broker not in early}
         settled = range(common, max(common, common_stable))
         try:
             await self._compare(replicas, settled, committed=True, on_gap=self._demand_keys)
         except _NeedsKeysError:
             await self._compare_keys(settled, is_stuck=bool(stuck))
         if stuck:
-            others = {each.broker for each in replicas} - stuck.keys()
-            reason = f"a transaction is open on {name_brokers(stuck)}, and has ended on {name_brokers(others)}"
+            others = name_brokers(each.broker for each in replicas if each.broker not in stuck)
+            reason = f"a transaction is open on {name_brokers(stuck)}, and has ended on {others}"
             raise DifferenceError(min(stuck.values()), f"{reason}: read_committed consumers stop there")
-        await self._compare(replicas, range(settled.stop, end), committed=False)
+        # No cleaner passes the last stable offset.
+        await self._compare(
+            replicas,
+            range(settled.stop, end),
+            committed=False,
+            on_gap=lambda: self._may_have_gaps() and any(each.bounds.stable > settled.stop for each in replicas),
+        )
         self._check_starts(start, late)
         return range(start, end)
 
@@ -122,8 +132,7 @@ class PartitionAttempt:
 
         async def probe(replica: Replica) -> None:
             replica.is_tiered = self._is_tiered
-            start = await replica.list_offset(EARLIEST_LOCAL) if self._is_tiered else -1
-            self._starts[replica.broker] = start if start >= 0 else await replica.list_offset(EARLIEST)
+            self._starts[replica.broker] = await replica.local_start()
             await replica.probe(self._starts[replica.broker])
 
         await all_of(map(probe, self._replicas))

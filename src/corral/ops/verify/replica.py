@@ -17,6 +17,7 @@ from corral.kafka.protocol.messages.data import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
+from corral.kafka.protocol.partitions import EARLIEST
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.ops.verify.batches import hide_aborted, split_batches
 from corral.ops.verify.results import DifferenceError, MovedError, NotComparableError, UnreadableError
@@ -124,6 +125,11 @@ class Replica:
             raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
         return await self._retry(send)
+
+    async def local_start(self) -> int:
+        """The offset at which the broker's own files begin."""
+        start = await self.list_offset(EARLIEST_LOCAL) if self.is_tiered else -1
+        return start if start >= 0 else await self.list_offset(EARLIEST)
 
     async def _fetch(self, offset: int, max_bytes: int, *, committed: bool, wait_ms: int = 0) -> _Response:
         wanted = FetchPartition(partition=self._partition.partition, fetch_offset=offset, partition_max_bytes=max_bytes)

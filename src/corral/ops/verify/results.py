@@ -39,7 +39,7 @@ class NotComparableError(Exception):
 
 
 class MovedError(Exception):
-    """The log has changed under the reader, so the comparison must begin again."""
+    """The log has changed under the reader, or is about to, so the comparison must begin again."""
 
 
 class UnreadableError(Exception):

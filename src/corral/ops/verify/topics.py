@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.admin.cluster import describe_cluster, describe_log_dirs, hidden_topics
 from corral.kafka.admin.configs import describe_topic_configs
 from corral.kafka.admin.health import partition_health
+from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.ops.verify.lockstep import all_of
 from corral.ops.verify.partition import POLICY_KEYS, PartitionAttempt, Policy
@@ -96,7 +97,12 @@ class TopicVerifier:
             self.problems += [f"there is no topic {name}, or this user may not describe it" for name in unseen]
             return
         # Only a user who may describe the cluster learns of the topics that are hidden from it.
-        disks, _ = (await describe_log_dirs(self._client, state.brokers)).split()
+        disks, errors = (await describe_log_dirs(self._client, state.brokers)).split()
+        # Before Kafka 3.2, a refusal is an empty list.
+        if [] in disks.values() or any(each.code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED for each in errors.values()):
+            self.problems.append(
+                "topics may be hidden from this user, who lacks DESCRIBE on the cluster; grant that, or use --topic"
+            )
         hidden = await hidden_topics(self._client, state, (disk for rows in disks.values() for disk in rows))
         self.problems += [f"this user may not describe the topic {name}" for name in hidden]
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -14,6 +15,7 @@ from corral.kafka.admin.quorum import describe_quorum
 from corral.kafka.admin.replicas import alter_reassignments
 from corral.kafka.admin.safe_stop import StopCheck
 from corral.kafka.client.client import KafkaClient
+from corral.kafka.client.errors import RefusedError, UnavailableError
 from corral.kafka.client.properties import ClientProperties
 from corral.kafka.monitor.health import Readiness
 from corral.kafka.protocol.messages import topics
@@ -238,6 +240,22 @@ async def test_a_missing_right_is_named_and_not_waited_for(tmp_path: Path) -> No
         (await create_acls(client, [AclBinding(cluster, entry)])).complete()
         await asyncio.sleep(1)
         await check_refusal("CLUSTER_AUTHORIZATION_FAILED")
+
+
+@pytest.mark.virtual_time
+@pytest.mark.parametrize(
+    ("error", "cause"),
+    [(UnavailableError("connection refused"), "unknown"), (RefusedError("wrong password"), "unsupported")],
+)
+async def test_only_a_refused_login_ends_the_wait_for_a_broker(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: Exception, cause: str
+) -> None:
+    async with Nodes(tmp_path, (1,)) as nodes:
+        nodes.write(1, nodes.voters(1), roles="broker,controller")
+        await nodes.start(1)
+        monkeypatch.setattr(KafkaClient, "open", AsyncMock(side_effect=error))
+        found = await find_obstacles(ServerArguments((str(nodes.path(1)),)))
+        assert [each.cause for each in found if str(error) in each.text] == [cause]
 
 
 async def test_a_registry_is_not_taken_for_a_broker(tmp_path: Path) -> None:

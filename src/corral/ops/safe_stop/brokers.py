@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from corral import client
 from corral.kafka.admin.safe_stop import broker_obstacles
 from corral.kafka.client.client import KafkaClient
-from corral.kafka.client.errors import ClientError, UnavailableError
+from corral.kafka.client.errors import ClientError, RefusedError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.node.health import node_obstacles
 from corral.node.quorum_client import QuorumClient
@@ -63,7 +63,7 @@ def _obstacle_of(error: ClientError) -> Obstacle:
     if error.code in _DENIALS:
         rights = "Describe on the cluster, and Describe and DescribeConfigs on all topics"
         return Obstacle(Cause.UNSUPPORTED, f"{text}; for this check, the broker's user needs {rights}")
-    if isinstance(error, UnavailableError) and not error.is_retriable:
+    if isinstance(error, RefusedError):
         # The file may have a new password or certificate, which takes effect with the restart.
         return Obstacle(Cause.UNSUPPORTED, f"{text}; the check logs in with the settings in the broker's file")
     return Obstacle(Cause.UNKNOWN, text)

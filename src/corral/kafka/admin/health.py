@@ -56,12 +56,12 @@ async def partition_health(
 ) -> list[PartitionHealth]:
     """The verdict for each partition. It sends requests only if a replica is outside the ISR.
 
-    With ``needs_minimums`` it raises ClientError if the settings of such a topic cannot be read.
+    With ``needs_minimums`` it raises ClientError if the settings of a topic that lacks replicas cannot be read.
     """
-    short = {row.topic for row in partitions if not set(row.replicas) <= set(row.in_sync)}
-    if not short:
+    if all(set(row.replicas) <= set(row.in_sync) for row in partitions):
         return [PartitionHealth.of(row, None, None) for row in partitions]
     moves = await known_reassignments(client)
+    short = {row.topic for row in partitions if PartitionHealth.of(row, moves.get(row.topic_partition), None).missing}
     results = await min_insync_replicas(client, short)
     minimums = results.complete("describe the settings of {}") if needs_minimums else results.split()[0]
     return [PartitionHealth.of(row, moves.get(row.topic_partition), minimums.get(row.topic)) for row in partitions]

@@ -108,7 +108,7 @@ class _LimitedBlocks:
 
 
 class AvroReader:
-    """Reads a container file. Raises SchemaError."""
+    """Reads a container file. Raises SchemaError, and TooLargeError for a block above the limit."""
 
     def __init__(self, file: BinaryIO, block_bytes_max: int = BLOCK_BYTES_MAX) -> None:
         fastavro = import_fastavro()
@@ -133,6 +133,8 @@ class AvroReader:
                     start = stream.tell()
                     value = read(stream)
                     yield data[start : stream.tell()], value
+        except TooLargeError:
+            raise
         except Exception as error:
             raise SchemaError(
                 f"the Avro file is truncated or cannot be read: {str(error) or type(error).__name__}"

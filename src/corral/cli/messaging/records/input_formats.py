@@ -17,6 +17,7 @@ from corral.kafka.records.json_lines import NewRecord, RecordFormatError, parse_
 from corral.schemas.files import AvroReader
 from corral.schemas.json_values import Cell, to_json, to_plain
 from corral.schemas.protobuf_fields import read_fields
+from corral.system.input_files import TooLargeError
 from corral.system.json_text import (
     STRING,
     check_document,
@@ -290,12 +291,16 @@ class RecordReader:
         """Each record of a container file keeps its bytes, unless another schema is given."""
         container = AvroReader(self._source.binary, 2 * self._source.limit_bytes)
         own = None if self._encoders.is_value_schema_given else self._encoders.adopt(container.schema_file)
-        for number, (data, value) in enumerate(container, 1):
-            self.location = f"record {number}"
-            key = self._key_of_json(to_json(value)) if self._layout.key_field else None
-            encoded = self._encoders.encode_value(to_plain(value)) if own is None else own.prefix + data
-            yield NewRecord(self._encoders.encode_text("key", key), encoded)
-            self.location = f"record {number + 1}"
+        try:
+            for number, (data, value) in enumerate(container, 1):
+                self.location = f"record {number}"
+                key = self._key_of_json(to_json(value)) if self._layout.key_field else None
+                encoded = self._encoders.encode_value(to_plain(value)) if own is None else own.prefix + data
+                yield NewRecord(self._encoders.encode_text("key", key), encoded)
+                self.location = f"record {number + 1}"
+        except TooLargeError as error:
+            # Some writers put a whole table into one block.
+            raise InputError(f"{error}; raise that with -X queue.buffering.max.kbytes") from None
 
     def read_protobuf(self) -> Iterator[NewRecord]:
         """Each message follows its length as a varint, as Java's ``writeDelimitedTo`` writes it."""

@@ -55,6 +55,23 @@ async def test_without_synced_writes_the_broker_serves_from_its_page_cache_for_a
     assert changes == [True]
 
 
+async def test_a_slow_disk_without_synced_writes_keeps_its_partitions(tmp_path):
+    _, _, finish_jobs, changes = watched(tmp_path, waits_for_disk=False)
+    await finish_jobs(1, 25)
+    await finish_jobs(30, 4)
+    assert changes == []
+
+
+async def test_a_disk_that_stalls_again_and_again_does_not_return_each_time(tmp_path):
+    _, _, finish_jobs, changes = watched(tmp_path)
+    for _ in range(10):
+        await finish_jobs(1, 25)
+        await finish_jobs(30, 0.5)
+    assert changes == [True, False, True, False, True]
+    await finish_jobs(20, 0.5)
+    assert changes[5:] == [False]
+
+
 async def test_a_pause_of_the_process_is_no_stall(tmp_path, world):
     disks, _, _, _ = watched(tmp_path)
     world.sleep(100)

@@ -27,6 +27,9 @@ log = logging.getLogger(__name__)
 _CHECKS_PER_TIMEOUT: Final = 20
 _RECOVERY_CHECKS: Final = 5
 """A stall ends after this many checks in a row without a wait. A disk that is barely alive stays stalled."""
+_RECOVERY_CHECKS_MAX: Final = 320
+_RELAPSE_CHECKS: Final = 30 * _CHECKS_PER_TIMEOUT
+"""A stall that comes this soon after a handover needs twice as many good checks to end, so leadership does not flap."""
 _UNSYNCED_TIMEOUTS: Final = 3
 """If no write waits for a sync, the page cache still serves clients, and a handover waits for this many timeouts."""
 
@@ -68,6 +71,9 @@ class _Progress:
     stalled_checks: int = 0
     """Since the directory's last progress before the stall; 0 without a stall."""
     hands_over: bool = False
+    recovery_checks: int = _RECOVERY_CHECKS
+    relapse_checks: int = 0
+    """Counts down from the end of a handover."""
 
 
 class StalledDisks:
@@ -117,22 +123,27 @@ class StalledDisks:
         # A check can come just after a job was submitted, so one check without progress is no wait.
         progress.healthy_checks = progress.healthy_checks + 1 if progress.waiting_checks <= 1 else 0
         if not progress.stalled_checks:
+            progress.relapse_checks = max(progress.relapse_checks - 1, 0)
             if progress.waiting_checks <= _CHECKS_PER_TIMEOUT:
                 return
             progress.stalled_checks = _CHECKS_PER_TIMEOUT
+            doubled = min(2 * progress.recovery_checks, _RECOVERY_CHECKS_MAX)
+            progress.recovery_checks = doubled if progress.relapse_checks else _RECOVERY_CHECKS
             log.error(
                 "The disk of %s has not responded for %g s (log.dir.stall.timeout.ms). Check its device",
                 *(directory.path, self.stalled_s(directory)),
             )
-        elif progress.healthy_checks < _RECOVERY_CHECKS:
+        elif progress.healthy_checks < progress.recovery_checks:
             progress.stalled_checks += 1
         else:
             if directory.failure is None:
                 log.warning("The disk of %s responds again, after %g s", directory.path, self.stalled_s(directory))
+            if progress.hands_over:
+                progress.relapse_checks = _RELAPSE_CHECKS
             progress.stalled_checks, progress.hands_over = 0, False
             return
         if not progress.hands_over and (
-            progress.stalled_checks >= _UNSYNCED_TIMEOUTS * _CHECKS_PER_TIMEOUT
+            progress.waiting_checks > _UNSYNCED_TIMEOUTS * _CHECKS_PER_TIMEOUT
             or any(opened.waits_for_disk for opened in directory.logs.values())
         ):
             progress.hands_over = True

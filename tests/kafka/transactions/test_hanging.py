@@ -29,7 +29,7 @@ ELSEWHERE = [state(State.ONGOING, key=("t", 1)), state(State.COMPLETE_COMMIT)]
 def verdict(states, markers=UNCOUNTED, *, epoch=5, may_have_expired=False):
     history = JournalHistory(OpenTransaction(KEY, 7, epoch, 100))
     for each in states:
-        history.add("x", each)
+        history.add("x", each, 0)
     return decide(history, markers, may_have_expired=may_have_expired)
 
 
@@ -56,6 +56,19 @@ def verdict(states, markers=UNCOUNTED, *, epoch=5, may_have_expired=False):
 )
 def test_verdict(states, markers, expected):
     assert verdict(states, markers) is expected
+
+
+@pytest.mark.parametrize(
+    ("later", "expected"),
+    [([], Verdict.UNDECIDED), (ABORT, Verdict.UNDECIDED), (COMMIT, Verdict.UNDECIDED), (COMMIT[:1], Verdict.LIVE)],
+)
+def test_a_count_that_spans_an_election_ends_nothing(later, expected):
+    assert verdict(BEGIN + COMMIT + later, counted(1)._replace(spans_election=True)) is expected
+    history = JournalHistory(OpenTransaction(KEY, 7, 5, 100))
+    for leader_epoch, states in enumerate([BEGIN, COMMIT + later]):
+        for each in states:
+            history.add("x", each, leader_epoch)
+    assert decide(history, counted(1), may_have_expired=False) is expected
 
 
 def test_an_id_that_may_have_expired_may_have_committed():

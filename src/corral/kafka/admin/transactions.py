@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from corral.kafka.admin.cluster import describe_cluster
+from corral.kafka.admin.cluster import describe_cluster, describe_topics
 from corral.kafka.admin.results import Results, outcome, scatter, to_each_broker
-from corral.kafka.client.errors import check
+from corral.kafka.client.errors import UnavailableError, check
+from corral.kafka.metadata.internal_topics import TRANSACTIONS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.transactions import (
     DescribeProducersRequest,
@@ -110,6 +111,18 @@ async def _coordinator_states(
     return {state.producer_id: state for states in found.values() for state in states}
 
 
+async def _check_coordinators(client: KafkaClient) -> None:
+    """Raises UnavailableError if a coordinator is away. Its transactions would look as if they hung."""
+    # The user may not be allowed to describe the topic.
+    found, _ = (await describe_topics(client, [TRANSACTIONS])).split()
+    for partition in (each for topic in found.values() for each in topic.partitions):
+        if partition.leader is None:
+            raise UnavailableError(
+                f"{partition.topic_partition} has no leader, so it is not known which transactions hang."
+                " Start the brokers of its replicas"
+            )
+
+
 async def undecided_transactions(
     client: KafkaClient, broker_ids: Collection[int]
 ) -> Results[int, list[UndecidedTransaction]]:
@@ -131,6 +144,8 @@ async def describe_open(
         return []
     brokers = (await describe_cluster(client, with_topics=False)).brokers
     states = await _coordinator_states(client, brokers, {each.producer_id for each in transactions})
+    if any(each.producer_id not in states for each in transactions):
+        await _check_coordinators(client)
     reported = (await undecided_transactions(client, brokers)).complete("list the transactions of broker {}")
     undecided = {(row.topic, row.partition_index, row.start_offset) for rows in reported.values() for row in rows}
     # A transaction that has just ended would look as if it hung.

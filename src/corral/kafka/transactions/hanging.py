@@ -5,7 +5,9 @@ two ways. The journal may have lost the transaction, which then was never commit
 marker, which may have been a commit.
 
 In transaction version 2 each transaction has an epoch of its own, which tells the two apart. Older producers use one
-epoch for many transactions, so these are counted on both sides. No clock is compared with another.
+epoch for many transactions, so these are counted on both sides. An earlier failure may have taken some
+from one side only, so a count that spans an election ends no transaction. A single replica keeps its leader epoch
+through a restart. There the times have to agree with the count, but they never decide.
 """
 
 from __future__ import annotations
@@ -50,6 +52,10 @@ class EarlierMarkers(NamedTuple):
     """Whether the count began no later than the epoch's first batch."""
     has_whole_log: bool
     """Whether it began at offset 0."""
+    spans_election: bool = False
+    """Whether the epoch's batches, up to the open transaction's first one, have more than one leader epoch."""
+    last_ms: int | None = None
+    """When the last marker was written."""
 
 
 @dataclass(slots=True)
@@ -72,9 +78,13 @@ class JournalHistory:
     """Whether the commit of that transaction is decided. The coordinator repeats its markers after a restart."""
     has_own_epoch: bool = False
     """Whether the last of :attr:`results` followed transaction version 2."""
+    leader_epochs: set[int] = field(default_factory=set)
+    """The journal's leader epochs in which the producer has got its epoch, or has added partitions."""
+    starts_ms: list[int] = field(default_factory=list)
+    """When the transactions of :attr:`results` began, and the live one."""
 
-    def add(self, transactional_id: str, state: Transaction) -> None:
-        """Take the next record of the journal."""
+    def add(self, transactional_id: str, state: Transaction, leader_epoch: int) -> None:
+        """Take the next record of the journal, with the leader epoch of its batch."""
         wanted = self.transaction
         if state.producer_id == wanted.producer_id:
             epoch = state.epoch
@@ -89,6 +99,8 @@ class JournalHistory:
         # In version 2 the end of a transaction has the epoch of the next one.
         is_raised = state.client_version >= SECOND_PROTOCOL and (is_ending or is_completed)
         own_epoch = epoch - is_raised
+        if epoch == wanted.epoch and state.state in (State.EMPTY, State.ONGOING):
+            self.leader_epochs.add(leader_epoch)
         if is_first:
             self.is_complete = own_epoch < wanted.epoch or (epoch == wanted.epoch and state.state is State.EMPTY)
             # A completed transaction no longer names its partitions.
@@ -99,12 +111,14 @@ class JournalHistory:
         if state.state is State.ONGOING or is_ending:
             self.is_live |= own_epoch == wanted.epoch and wanted.partition in state.partitions
             self.is_committing = self.is_live and state.state is State.PREPARE_COMMIT and not is_raised
+            self.starts_ms[len(self.results) :] = [state.started_ms] if self.is_live else []
             return
         # Only the completion counts: the coordinator disregards a record whose write has timed out.
         if self.is_live and is_completed:
             self.results.append(state.state is State.COMPLETE_COMMIT)
             self.has_own_epoch = is_raised and own_epoch == wanted.epoch
         self.is_live = self.is_committing = False
+        del self.starts_ms[len(self.results) :]
 
     @property
     def needs_markers(self) -> bool:
@@ -117,8 +131,13 @@ class JournalHistory:
         return self.has_own_epoch and len(self.results) == 1
 
 
-def decide(history: JournalHistory, markers: EarlierMarkers, *, may_have_expired: bool) -> Verdict:
-    """How a transaction has ended. ``may_have_expired``: it is older than ``transactional.id.expiration.ms``."""
+def decide(
+    history: JournalHistory, markers: EarlierMarkers, *, may_have_expired: bool, has_one_replica: bool = False
+) -> Verdict:
+    """How a transaction has ended.
+
+    ``may_have_expired``: it is older than ``transactional.id.expiration.ms``. ``has_one_replica`` is about the journal.
+    """
     known = [Verdict.COMMIT if is_commit else Verdict.ABORT for is_commit in history.results]
     if history.is_exact:
         return known[0]
@@ -138,6 +157,14 @@ def decide(history: JournalHistory, markers: EarlierMarkers, *, may_have_expired
     possible = set(results[first : last + 1])
     if Verdict.LIVE in possible:
         return Verdict.LIVE
+    is_in_doubt = markers.spans_election or len(history.leader_epochs) > 1
+    if has_one_replica and markers.last_ms is not None:
+        # By the times, it is the first transaction that has begun after the last marker.
+        earliest = sum(start_ms < markers.last_ms for start_ms in history.starts_ms)
+        latest = sum(start_ms <= markers.last_ms for start_ms in history.starts_ms)
+        is_in_doubt |= earliest > last or latest < first
+    if is_in_doubt:
+        possible = set(results)
     if len(possible) == 1:
         return possible.pop()
-    return Verdict.UNDECIDED if Verdict.COMMIT in possible else Verdict.ABORT
+    return Verdict.UNDECIDED if possible & {Verdict.COMMIT, Verdict.LIVE} else Verdict.ABORT

@@ -3,24 +3,37 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import shutil
 import time
 from contextlib import asynccontextmanager
 
 import pytest
 
+from corral.kafka.admin.transactions import PartitionTransaction, describe_open
+from corral.kafka.client.client import KafkaClient
+from corral.kafka.client.errors import UnavailableError
+from corral.kafka.client.properties import ClientProperties
 from corral.kafka.metadata.internal_topics import TRANSACTIONS
 from corral.kafka.metadata.znodes import PartitionState, state_path
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.data import FetchPartition, FetchRequest, FetchTopic
 from corral.kafka.protocol.messages.groups import FindCoordinatorRequest
+from corral.kafka.protocol.messages.topics import DeleteTopicsRequest
 from corral.kafka.protocol.messages.transactions import (
     AddPartitionsToTxnRequest,
     AddPartitionsToTxnTopic,
     EndTxnRequest,
     InitProducerIdRequest,
     ListTransactionsRequest,
+    WritableTxnMarker,
+    WritableTxnMarkerTopic,
+    WriteTxnMarkersRequest,
 )
+from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
+from corral.kafka.security.acls import CLUSTER_NAME, Entry, Operation, Pattern, Permission, ResourceType
+from corral.kafka.security.authorizer import ACL_AUTHORIZER
 from corral.kafka.server.coordinators.transaction_evidence import NoEvidenceError, TransactionEvidence
 from corral.kafka.transactions.coordinator import TransactionCoordinator
 from tests.support.kafka.batch_requests import outcomes, request_of
@@ -119,6 +132,11 @@ class Site:
         for checkpoint in directory.glob("*offset-checkpoint"):
             checkpoint.unlink()
         await self.cluster.start(1)
+
+    async def undecided(self):
+        """The start offsets of the transactions that the broker reports."""
+        response = await self.cluster.ask(1, ListTransactionsRequest(lists_undecided=True), 0)
+        return [each.start_offset for each in response.undecided]
 
     async def is_committed(self, offset):
         await until(lambda: self.log.last_stable_offset > offset)
@@ -219,9 +237,99 @@ async def test_without_evidence_nothing_ends_the_transaction(tmp_path, monkeypat
             await site.end(False)
             await asyncio.sleep(100)
             assert site.log.end_offset == offset + 1
-            assert not (await site.cluster.ask(1, ListTransactionsRequest(lists_undecided=True), 0)).undecided
+            assert not await site.undecided()
         assert await site.is_committed(offset)
         await site.transactions(True)
+
+
+@pytest.mark.parametrize("commits", [False, True])
+async def test_a_count_after_an_earlier_loss_of_the_journal_ends_nothing(tmp_path, commits):
+    async with site_in(tmp_path, 1) as site:
+        await site.transactions(True)
+        site.write_back(JOURNAL)
+        await site.transactions(True)
+        await site.lose_power()
+        offset = await site.write()
+        site.write_back(PARTITION)
+        await site.end(commits)
+        await site.transactions(not commits)
+        await site.lose_power()
+        await asyncio.sleep(5)
+        assert await site.undecided() == [offset]
+
+
+async def test_a_topic_that_was_created_again_lacks_earlier_transactions(tmp_path):
+    async with site_in(tmp_path, 1) as site:
+        await site.transactions(True)
+        await site.cluster.ask(1, DeleteTopicsRequest(topic_names=["t"], timeout_ms=10_000), 4)
+        await site.cluster.create("t", replicas=1)
+        offset = await site.write()
+        await site.lose_power()
+        await asyncio.sleep(5)
+        await site.end(False)
+        assert not await site.is_committed(offset)
+
+
+async def test_a_repeated_commit_waits_for_the_operator_if_the_count_is_in_doubt(tmp_path, monkeypatch):
+    async with site_in(tmp_path, 1) as site:
+        await site.transactions(True)
+        site.write_back(JOURNAL)
+        await site.transactions(True)
+        await site.lose_power()
+        offset = await site.write()
+        site.write_back(PARTITION)
+        complete = TransactionCoordinator._complete
+        with monkeypatch.context() as patch:
+            patch.setattr(
+                TransactionCoordinator, "_complete", lambda *args: (site.write_back(JOURNAL), complete(*args))
+            )
+            await site.end(True)
+        await site.lose_power()
+        await asyncio.sleep(700)
+        assert await site.undecided() == [offset]
+        marker = WritableTxnMarker(
+            producer_id=site.identity[0],
+            producer_epoch=site.identity[1],
+            topics=[WritableTxnMarkerTopic(name="t", partition_indexes=[0])],
+            coordinator_epoch=site.log.producers.get(site.identity[0]).coordinator_epoch,
+        )
+        await site.cluster.ask(1, WriteTxnMarkersRequest(markers=[marker]), 1)
+        assert not await site.is_committed(offset)
+        await site.initialize()
+        await site.transactions(True)
+
+
+async def test_cluster_action_is_enough_for_brokers_but_not_for_consumers(tmp_path, caplog):
+    caplog.set_level(logging.INFO, "kafka.authorizer.logger")
+    async with site_in(tmp_path, 1, authorizer_class_name=ACL_AUTHORIZER, super_users="User:ANONYMOUS") as site:
+        await site.transactions(False)
+        offset = await site.write()
+        site.write_back(PARTITION)
+        await site.end(True)
+        right = Entry("User:ANONYMOUS", "*", Operation.CLUSTER_ACTION, Permission.ALLOW)
+        await site.cluster.brokers[1].identity.acls.add(Pattern(ResourceType.CLUSTER, CLUSTER_NAME), [right])
+        del site.cluster.settings["super_users"]
+        await site.lose_power()
+        assert await site.is_committed(offset)
+        broker = site.cluster.brokers[1]
+        evidence = TransactionEvidence(broker.storage.links, broker.metadata, broker.zookeeper)
+        states, _ = await evidence.describe([site.identity[0]])
+        assert states[site.identity[0]].transactional_id == "x"
+        assert "Denied" not in caplog.text
+        assert not (await site.cluster.ask(1, ListTransactionsRequest(), 0)).transaction_states
+        fetch = FetchRequest(topics=[FetchTopic(topic="t", partitions=[FetchPartition()])])
+        (result,) = (await site.cluster.ask(1, fetch, 11)).responses[0].partitions
+        assert result.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+
+
+async def test_a_quota_for_all_consumers_does_not_hold_the_journal_back(tmp_path):
+    async with site_in(tmp_path, 1) as site:
+        await site.transactions(True, True, True)
+        broker = site.cluster.brokers[1]
+        broker.serving.throttling.configure("clients/<default>", {"consumer_byte_rate": "1"})
+        evidence = TransactionEvidence(broker.storage.links, broker.metadata, broker.zookeeper)
+        async with asyncio.timeout(5):
+            await evidence.read_journal(0, [])
 
 
 async def test_a_coordinator_that_was_replaced_proves_nothing(tmp_path):
@@ -233,6 +341,19 @@ async def test_a_coordinator_that_was_replaced_proves_nothing(tmp_path):
         await broker.zookeeper.set(path, state._replace(leader=2, leader_epoch=state.leader_epoch + 1).encode())
         with pytest.raises(NoEvidenceError, match="FENCED_LEADER_EPOCH"):
             await evidence.read_journal(0, [])
+
+
+async def test_the_commands_do_not_take_an_absent_coordinator_for_a_hanging_transaction(tmp_path):
+    settings = {"transaction_state_log_replication_factor": 1, "transaction_state_log_min_isr": 1}
+    async with broker_cluster(tmp_path, brokers=2, **settings) as cluster:
+        request = FindCoordinatorRequest(key="x", key_type=1)
+        coordinator = (await Site(cluster, 1).retry(request, 3, lambda each: each.error_code)).node_id
+        await cluster.stop(coordinator)
+        (other,) = cluster.brokers.values()
+        await until(lambda: other.metadata.brokers.keys() == {other.node_id})
+        async with KafkaClient(ClientProperties(bootstrap_servers=f"127.0.0.1:{other.port}")) as client:
+            with pytest.raises(UnavailableError, match=f"{JOURNAL} has no leader"):
+                await describe_open(client, [PartitionTransaction(TopicPartition("t", 0), 0, 0, 0, 0, 0)])
 
 
 async def test_an_overdue_transaction_is_found_without_an_election(tmp_path, monkeypatch):

@@ -224,6 +224,8 @@ class DescribeTransactionsRequest(Message, key=65, versions="0", flexible="0+"):
     """Asks for the state of transactions."""
 
     transactional_ids: list[str] = array(string)
+    is_from_broker: bool = boolean(tag=PRIVATE_TAG, tagged="0+")
+    """ClusterAction then stands for Describe on all transactional ids and topics."""
 
 
 class DescribeTransactionsTopicData(Struct):
@@ -268,6 +270,8 @@ class ListTransactionsRequest(Message, key=66, versions="0-2", flexible="0+"):
     transactional_id_pattern: str | None = string("2+", nullable="0+", default=None)
     lists_undecided: bool = boolean(tag=PRIVATE_TAG, tagged="0+")
     """Corral then lists the hanging transactions that an operator has to end, in the partitions that it leads."""
+    is_from_broker: bool = boolean(tag=PRIVATE_TAG + 1, tagged="0+")
+    """ClusterAction then stands for Describe on all transactional ids and topics."""
 
 
 class UndecidedTransaction(Struct):

@@ -180,17 +180,25 @@ class HangingTransactions:
     async def _conclude(self, suspect: Suspect, history: JournalHistory) -> None:
         partition, transaction = suspect.partition, suspect.transaction
         markers = NO_MARKERS
-        if history.needs_markers and suspect.is_open and (suspect.is_unproven or not history.is_live):
+        # Without a count, a second look would take an undecided transaction for the live one.
+        is_doubted = suspect.is_unproven or suspect.is_hanging or not history.is_live
+        if history.needs_markers and suspect.is_open and is_doubted:
             markers = await self._evidence.count_markers(partition, transaction)
         producer = partition.log.producers.get(transaction.producer_id)
         # The coordinator's marker may have arrived meanwhile.
         if producer is None or not suspect.is_open:
             return
         age_ms = self._clock.wall_ms() - producer.last_timestamp
-        verdict = decide(history, markers, may_have_expired=age_ms >= self._settings.transactional_id_expiration_ms)
+        verdict = decide(
+            history,
+            markers,
+            may_have_expired=age_ms >= self._settings.transactional_id_expiration_ms,
+            has_one_replica=self._metadata.has_one_replica(TRANSACTIONS, 0),
+        )
         suspect.transactional_id = history.transactional_id
         suspect.is_live = verdict is Verdict.LIVE
         suspect.is_hanging = not suspect.is_live
+        suspect.is_disputed = verdict is Verdict.UNDECIDED and history.is_committing
         if verdict in (Verdict.LIVE, Verdict.UNDECIDED):
             suspect.is_unproven = False
             self._unproven.discard(transaction)

@@ -43,6 +43,8 @@ class Suspect:
     """Whether the coordinator has gone on without it. Then only a marker with its own epoch may end it."""
     is_unproven: bool = False
     """Whether it was open at an unclean stop, and the journal is not read yet. Any marker may be another's then."""
+    is_disputed: bool = False
+    """Whether it is undecided, and the coordinator is repeating a commit that may belong to another transaction."""
     held_since_s: float | None = None
     is_overdue: bool = False
     """Whether it has been open for longer than ``transaction.max.timeout.ms``."""
@@ -136,6 +138,8 @@ class SuspectTransactions:
                 self.changed.set()
             if now_s - suspect.held_since_s < _UNPROVEN_HOLD_S:
                 return True
+        if suspect.is_disputed and not _may_be_operators(marker, suspect.partition):
+            return True
         # The end of a transaction may raise the epoch by one.
         if marker.producer_epoch > suspect.transaction.epoch + 1 and not suspect.is_live:
             self._found_hanging(suspect)
@@ -146,3 +150,9 @@ class SuspectTransactions:
             suspect.is_hanging, suspect.is_live, suspect.due_s = True, False, 0.0
             suspect.backoff.reset()
             self.changed.set()
+
+
+def _may_be_operators(marker: WritableTxnMarker, partition: Partition) -> bool:
+    """An operator's marker comes in a request, which names topics, and has the coordinator epoch that the log knows."""
+    producer = partition.log.producers.get(marker.producer_id)
+    return bool(marker.topics) and (producer is None or marker.coordinator_epoch <= max(producer.coordinator_epoch, 0))

@@ -1,6 +1,7 @@
 """Collects what is known about open transactions: from their coordinators, their journals, and their partitions.
 
-It uses only the requests of clients, so the coordinator may be Apache's broker or an older version of Corral.
+It uses only the requests of clients, so the coordinator may be Apache's broker or an older version of Corral. With
+ACLs, those demand Read on the journal. This version takes ClusterAction instead, which every broker has.
 """
 
 from __future__ import annotations
@@ -8,14 +9,18 @@ from __future__ import annotations
 import asyncio
 from contextlib import aclosing
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.client.connection import response_of
+from corral.kafka.controller.log_ends import DEBUGGER
 from corral.kafka.log.producer_state.producers import read_marker
 from corral.kafka.metadata.internal_topics import OFFSETS, TRANSACTIONS
 from corral.kafka.metadata.znodes import PartitionState, state_path
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import (
     FetchPartition,
+    FetchReplicaState,
     FetchRequest,
     FetchResponse,
     FetchTopic,
@@ -40,15 +45,18 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Collection, Sequence
 
     from corral.client import Client
+    from corral.kafka.client.connection import BrokerConnection, Done
     from corral.kafka.client.links import Links
     from corral.kafka.metadata.cache import MetadataCache
     from corral.kafka.protocol.partitions import PartitionKey
+    from corral.kafka.protocol.schema import Message
     from corral.kafka.replication.partition import Partition
     from corral.kafka.transactions.hanging import JournalHistory, OpenTransaction
 
 _CONSUMER: Final = -1
 _LATEST: Final = -1
 _EARLIEST: Final = -2
+_REPLICA_STATE_SINCE: Final = 15
 _FETCH_BYTES: Final = 1 << 20
 _BATCH_US: Final = 10
 _FIRST_WINDOW: Final = 1 << 16
@@ -88,12 +96,15 @@ class TransactionEvidence:
     ) -> list[DescribeTransactionsTransactionState] | None:
         if not self.metadata.is_alive(broker_id):
             return None
-        listed = await self.links.ask(broker_id, ListTransactionsRequest(producer_id_filters=sorted(producer_ids)))
+        request = ListTransactionsRequest(producer_id_filters=sorted(producer_ids), is_from_broker=True)
+        listed = await self.links.ask(broker_id, request)
         if not isinstance(listed, ListTransactionsResponse) or listed.error_code:
             return None
         if not (names := [each.transactional_id for each in listed.transaction_states]):
             return []
-        described = await self.links.ask(broker_id, DescribeTransactionsRequest(transactional_ids=names))
+        described = await self.links.ask(
+            broker_id, DescribeTransactionsRequest(transactional_ids=names, is_from_broker=True)
+        )
         if not isinstance(described, DescribeTransactionsResponse):
             return None
         return None if any(each.error_code for each in described.transaction_states) else described.transaction_states
@@ -120,7 +131,7 @@ class TransactionEvidence:
                     stored = Transaction.decode(record.value)
                     for producer_id in (stored.producer_id, stored.previous_producer_id):
                         for history in by_producer.get(producer_id, ()):
-                            history.add(name, stored)
+                            history.add(name, stored, header.leader_epoch)
         # A leader that is cut off does not know that it was replaced, and lacks the newest transactions.
         path = state_path(*key)
         current = PartitionState.decode(path, (await self.zookeeper.get(path, linearizable=True)).data)
@@ -147,20 +158,34 @@ class TransactionEvidence:
         """The markers from an offset on, and the bytes that were read."""
         key, end = transaction.partition, transaction.start_offset + 1
         with_records = total = size = 0
-        has_records, has_all_records = False, start == 0
+        # The batches of committed offsets have no sequence numbers of their own. In other topics even a whole log may
+        # lack the first batch, for example if the topic was created again.
+        has_sequences = key[0] != OFFSETS
+        has_records, has_all_records = False, start == 0 and not has_sequences
+        leader_epochs: set[int] = set()
+        last_ms = None
         async with aclosing(self._batches(key, partition.leader, partition.leader_epoch, start, end)) as batches:
             async for header, batch in batches:
                 if (size := size + header.size) > budget:
                     return NO_MARKERS, size
                 if (header.producer_id, header.producer_epoch) != (transaction.producer_id, transaction.epoch):
                     continue
+                leader_epochs.add(header.leader_epoch)
                 if not header.is_control:
                     has_records = True
-                    # The batches of committed offsets have no sequence numbers of their own.
-                    has_all_records |= header.base_sequence == 0 and key[0] != OFFSETS
+                    has_all_records |= header.base_sequence == 0 and has_sequences
                 elif read_marker(batch) is not None:
                     total, with_records, has_records = total + 1, with_records + has_records, False
-        return EarlierMarkers(with_records, total, has_all_records, has_whole_log=start == 0), size
+                    last_ms = header.max_timestamp
+        markers = EarlierMarkers(
+            with_records,
+            total,
+            has_all_records,
+            has_whole_log=start == 0,
+            spans_election=len(leader_epochs) > 1,
+            last_ms=last_ms,
+        )
+        return markers, size
 
     async def _offset(self, key: PartitionKey, leader: int, leader_epoch: int, timestamp: int) -> int:
         wanted = ListOffsetsPartition(partition_index=key[1], current_leader_epoch=leader_epoch, timestamp=timestamp)
@@ -172,6 +197,21 @@ class TransactionEvidence:
         if result.error_code or result.offset < 0:
             raise NoEvidenceError(key, result.error_code or ErrorCode.OFFSET_NOT_AVAILABLE)
         return result.offset
+
+    async def _fetch(self, leader: int, topic: FetchTopic) -> Message | None:
+        """Fetch as a consumer, with the replica id for which ClusterAction is enough."""
+
+        def send(done: Done, connection: BrokerConnection | None) -> None:
+            if connection is None:
+                done(None)
+            elif connection.version(FetchRequest) >= _REPLICA_STATE_SINCE:
+                connection.send(
+                    FetchRequest(replica_state=FetchReplicaState(replica_id=DEBUGGER), topics=[topic]), done
+                )
+            else:
+                connection.send(FetchRequest(replica_id=DEBUGGER, topics=[topic]), done)
+
+        return await response_of(lambda done: self.links.to(leader).connect(partial(send, done)))
 
     async def _batches(
         self, key: PartitionKey, leader: int, leader_epoch: int, offset: int, end: int
@@ -186,7 +226,7 @@ class TransactionEvidence:
                 partition_max_bytes=_FETCH_BYTES,
             )
             topic = FetchTopic(topic=key[0], topic_id=topic_id, partitions=[wanted])
-            response = await self.links.ask(leader, FetchRequest(topics=[topic]))
+            response = await self._fetch(leader, topic)
             if not isinstance(response, FetchResponse) or not response.responses:
                 raise NoEvidenceError(key)
             result = response.responses[0].partitions[0]

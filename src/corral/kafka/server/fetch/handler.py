@@ -11,7 +11,7 @@ from corral.kafka.server.fetch import codec as fetch_codec
 from corral.kafka.server.fetch.consumers import refuse
 from corral.kafka.server.fetch.followers import charge_quota
 from corral.kafka.server.fetch.pacing import PARTITIONS_PER_MS, pause_ms
-from corral.kafka.server.fetch.reader import FetchReader, may_follow
+from corral.kafka.server.fetch.reader import FetchReader, may_follow, reads_as_broker
 from corral.kafka.server.metrics.requests import CONSUMER, FOLLOWER
 from corral.kafka.server.network.connection import never_fetch
 from corral.system.native import NATIVE, Shared, shared_with_c
@@ -311,7 +311,7 @@ class Fetch:
             if context.replication_quotas.leader.is_limited:
                 charge_quota(context.replication_quotas.leader, reader.results)
             return 0
-        if not context.throttling.is_active:
+        if not context.throttling.is_active or reads_as_broker(context.authorizer, connection, self._request):
             return 0
         is_admitted, throttle_ms = context.throttling.admit_fetch(
             connection.principal, connection.client_id, reader.size

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Annotated, Final
 
+from corral.kafka.controller.log_ends import DEBUGGER
 from corral.kafka.log.files import may_keep_open
 from corral.kafka.log.results import NOTHING
 from corral.kafka.protocol.errors import ErrorCode
@@ -29,6 +30,13 @@ _Result = tuple[Annotated["Position", "C: RESULT_POSITION"], Annotated["FetchedP
 def may_follow(authorizer: Authorizer, connection: Subject) -> bool:
     """Whether a client may fetch as a replica."""
     return authorizer.demand(connection, Operation.CLUSTER_ACTION, ResourceType.CLUSTER, api="Fetch")
+
+
+def reads_as_broker(authorizer: Authorizer | None, connection: Subject, request: FetchData) -> bool:
+    """Whether a broker reads a log without following it. Like a follower, it needs no Read and has no client quota."""
+    return request.replica_id == DEBUGGER and (
+        authorizer is None or authorizer.allows(connection, Operation.CLUSTER_ACTION, ResourceType.CLUSTER)
+    )
 
 
 @shared_with_c("in_fetch_reader")
@@ -182,6 +190,8 @@ class FetchReader:
         """Whether the client is authorized for a partition. ACLs may change during a session."""
         if self._request.replica_id >= 0:
             return may_follow(authorizer, self._connection)
+        if reads_as_broker(authorizer, self._connection, self._request):
+            return True
         wanted, context = position.wanted, self._context
         topic = (
             wanted.topic or context.replicas.topic_name(wanted.topic_id) or context.metadata.topic_name(wanted.topic_id)

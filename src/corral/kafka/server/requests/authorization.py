@@ -173,6 +173,9 @@ def admit(metadata: MetadataCache, authorizer: Authorizer, request: Request) -> 
     """Remove the resources that the client is not authorized for. If none is left, respond here and return False."""
     message = request.message
     kind = type(message)
+    # A broker can read the same in __transaction_state, as a follower.
+    if getattr(message, "is_from_broker", False) and authorizer.allows(request, Operation.CLUSTER_ACTION, CLUSTER):
+        return True
     for need in REQUEST_ACLS.get(kind, ()):
         name = (getattr(message, need.field) or "") if need.field else CLUSTER_NAME
         if not _demand(authorizer, request, need.operation, need.resource_type, name):

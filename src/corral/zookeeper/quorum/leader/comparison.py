@@ -108,9 +108,12 @@ class Comparison:
         ensembles, with_leader = self._ensembles(), agreeing(current.fingerprints[self._me])
         if is_quorum(ensembles, with_leader):
             self._is_outvoted = False
-            if current.repairable and number > self._repaired_in:
-                self._repaired_in = self._number
-                current.repairable[0].send(pack(PacketType.REPAIR, -1))
+            for learner in current.repairable:
+                # A member without a digest may agree with both trees, and then counts for neither.
+                against = with_leader - agreeing(current.fingerprints[learner.sid])
+                if number > self._repaired_in and is_quorum(ensembles, against):
+                    self._repaired_in = self._number
+                    learner.send(pack(PacketType.REPAIR, -1))
             return
         for sid, theirs in current.fingerprints.items():
             if sid in with_leader or sid not in ensembles[0].voters or not ensembles[0].weight(sid):

@@ -24,15 +24,16 @@ from corral.jute.owner import OwnerRules
 from corral.jute.paths import CONFIG
 from corral.jute.records import SetDataTxn
 from corral.system.disk.filesystem import REAL, FileSystem, remove_if_present
-from corral.system.errors import StorageError
+from corral.system.errors import DiskError, StorageError
 from corral.zookeeper.quorum.election.vote import Standing
 from corral.zookeeper.quorum.ensemble import Ensemble, parse_ensemble
 from corral.zookeeper.quorum.integrity import Integrity
 from corral.zookeeper.quorum.proof import Fingerprint
-from corral.zookeeper.storage.epochs import read_epoch, read_lineage, write_lineage
+from corral.zookeeper.storage.epochs import read_epoch, read_lineage, read_standalone_epoch, write_lineage
 from corral.zookeeper.storage.errors import LogGapError
 from corral.zookeeper.storage.files import (
     ACCEPTED_EPOCH,
+    ALONE,
     CURRENT_EPOCH,
     list_logs,
     list_snapshots,
@@ -162,6 +163,18 @@ class History:
         # The file has no checksum. A member gets a zxid of an epoch only after the history of that epoch's leader.
         return max(self._read_epoch(self.database.snapshot_directory / CURRENT_EPOCH), self.last_zxid >> 32)
 
+    @property
+    def rank(self) -> tuple[int, int]:
+        """The epoch and the zxid that count in an election.
+
+        Writes as a standalone server count as if they were in the ensemble's epoch. Otherwise one of them would
+        outweigh all that the ensemble has acknowledged meanwhile.
+        """
+        epoch = self.current_epoch
+        if epoch == read_standalone_epoch(self.database.snapshot_directory):
+            return self.lineage.without_jump(max(self.last_zxid, epoch << 32))
+        return epoch, self.last_zxid
+
     def _read_epoch(self, path: Path) -> int:
         epoch = read_epoch(path)
         return self.last_zxid >> 32 if epoch is None else epoch
@@ -189,6 +202,12 @@ class History:
     def enter(self, epoch: int, history: HistoryOnDisk) -> EpochOnDisk:
         """Write ``currentEpoch``. The history of that epoch's leader must be on disk."""
         assert history.zxid <= self.last_zxid
+        alone = self.database.snapshot_directory / ALONE
+        try:
+            if alone.exists():
+                remove_if_present(alone, self.filesystem)
+        except OSError as error:
+            raise DiskError("remove the file", error, alone) from error
         write_number(self.database.snapshot_directory / CURRENT_EPOCH, epoch, self.filesystem)
         self.integrity.mark_complete()
         return EpochOnDisk(epoch)

@@ -139,6 +139,7 @@ class Learning:
         self._is_syncing = False
         self._is_over = False
         self._leader_proves = False
+        self._rank = (0, 0)
         self._content = LearnerContent(history)
 
     async def learn(self) -> None:
@@ -175,7 +176,10 @@ class Learning:
         backoff = Backoff(_CONNECT_PAUSE_FIRST_S, _CONNECT_PAUSE_MAX_S, timeout_s=self._connect_for_s, clock=clock)
         history, election, own = self.history, self._elector.election, self._context.capabilities.own
         kind = PacketType.OBSERVER_INFO if self._is_observer else PacketType.FOLLOWER_INFO
-        info = LearnerInfo(self.me, PROTOCOL_VERSION, self._config_version, history.current_epoch, election.counts, own)
+        # A leader that needs this server's promise must see the history that has lost the election. One that serves
+        # must see the real epoch, or it would step down for it.
+        self._rank = (history.current_epoch, history.last_zxid) if election.has_joined else history.rank
+        info = LearnerInfo(self.me, PROTOCOL_VERSION, self._config_version, self._rank[0], election.counts, own)
         introduction = pack(kind, history.accepted_epoch << 32, info.encode())
         while True:
             await self._connect(backoff)
@@ -239,19 +243,21 @@ class Learning:
             raise LeaderLostError(
                 f"its epoch is {epoch}, but this server has promised {accepted} and has data of {history.current_epoch}"
             )
-        told = history.current_epoch if epoch > accepted else -1
+        needs_tree = lineage is not None and history.integrity.standing is Standing.INCOMPLETE and history.last_zxid > 0
+        own = (history.current_epoch, history.last_zxid)
+        own_epoch, own_zxid = min(own, self._rank) if needs_tree else own
+        told = own_epoch if epoch > accepted else -1
         # Without the file, only the last zxid shows the epoch, and the leader may truncate that.
         if epoch > accepted or not history.epoch_file.exists():
             history.promise(epoch)
         data = told.to_bytes(4, "big", signed=True)
-        needs_tree = lineage is not None and history.integrity.standing is Standing.INCOMPLETE and history.last_zxid > 0
         if needs_tree or history.repair_epoch == epoch:
             data += WANTS_SNAPSHOT
         elif lineage is not None and history.held is not None:
             data += WANTS_DIFFERENCE
         if self._leader_proves:
             data += (await divergence.claim()).encode()
-        stream.write(pack(PacketType.ACK_EPOCH, history.last_zxid, data))
+        stream.write(pack(PacketType.ACK_EPOCH, own_zxid, data))
         base = await self._take_base(await stream.read(), divergence)
         if lineage is not None:
             history.adopt(lineage)

@@ -397,7 +397,9 @@ class Peer:
         if self.config.read_only_mode_enabled:
             tasks.append(loop.create_task(self._serve_read_only(), name="corral-read-only"))
         try:
-            elected = await self.elector.elect(history.last_zxid, history.current_epoch, history.integrity.standing)
+            epoch, zxid = history.rank
+            self.elector.election.is_backup = history.lineage.is_backup(history.last_zxid)
+            elected = await self.elector.elect(zxid, epoch, history.integrity.standing)
         finally:
             for task in tasks:
                 task.cancel()

@@ -80,11 +80,21 @@ def far_ahead(epoch: int) -> int:
     return epoch + min(EPOCH_JUMP, (EPOCH_MAX - epoch + 1) // 2)
 
 
+def read_standalone_epoch(directory: Path) -> int | None:
+    """The epoch that a standalone server has begun here, unless a member has entered another one since."""
+    try:
+        return read_number(directory / ALONE)
+    except DiskError:
+        raise
+    except StorageError:
+        return None
+
+
 class StandaloneEpoch:
     """The epoch in which a standalone server writes to a directory that was a member's.
 
-    It begins with the first write. A member that was started standalone by mistake, and wrote nothing, must not win the
-    next election with old data.
+    It begins with the first write, and keeps the zxids apart from the ensemble's. It does not count in an election,
+    because the server may have been started standalone by mistake.
     """
 
     def __init__(self, directory: Path, last_zxid: int, machine: Machine) -> None:
@@ -93,19 +103,11 @@ class StandaloneEpoch:
         self._machine = machine
         current, accepted = (read_number(directory / name) for name in (CURRENT_EPOCH, ACCEPTED_EPOCH))
         self._reached = max(current or 0, last_zxid >> 32)
-        self._is_due = (current, accepted) != (None, None) and not current == accepted == last_zxid >> 32 == self._own()
+        has_begun = current == accepted == last_zxid >> 32 == read_standalone_epoch(directory)
+        self._is_due = (current, accepted) != (None, None) and not has_begun
         self._epoch = far_ahead(min(max(self._reached, accepted or 0), EPOCH_MAX))
         self.first_zxid = max(last_zxid, self._epoch << 32) if self._is_due else last_zxid
         """The zxid before that of the first write."""
-
-    def _own(self) -> int | None:
-        """The last epoch that a standalone server has begun here."""
-        try:
-            return read_number(self._directory / ALONE)
-        except DiskError:
-            raise
-        except StorageError:
-            return None
 
     def begin(self) -> None:
         """Call this before each write to the log."""

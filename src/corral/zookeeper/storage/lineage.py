@@ -71,16 +71,30 @@ class Lineage:
         """How far this history includes one that ends at ``zxid`` and has not forked."""
         return min(zxid, next((each.after_zxid for each in self.starts if each.epoch > zxid >> 32), zxid))
 
+    def without_jump(self, zxid: int) -> tuple[int, int]:
+        """The epoch and the zxid that a history would end in if it had continued the epoch before that of ``zxid``."""
+        start = self.start_of(zxid)
+        if start is None:
+            return zxid >> 32, zxid
+        earlier = [each.epoch for each in self.starts if each.epoch < start.epoch]
+        return max([start.after_zxid >> 32, *earlier]), start.after_zxid + (zxid & _COUNTER)
+
+    def is_backup(self, zxid: int) -> bool:
+        """Whether this history, which ends at ``zxid``, is a restored backup and nothing else."""
+        if len(self.starts) != 1:
+            return False
+        (seed,) = self.starts
+        return seed.time_ms == 0 and zxid == seed.epoch << 32 | seed.after_zxid & _COUNTER
+
     def has_restored(self, other: Lineage, zxid: int) -> bool:
         """Whether the ``other`` history, which ends at ``zxid``, is only a backup that this one has restored too.
 
         The epoch of a restore has the backup's digest as its id, and no time. Its number may differ between members.
         """
-        if len(other.starts) != 1:
+        if not other.is_backup(zxid):
             return False
         (seed,) = other.starts
-        is_unchanged = seed.time_ms == 0 and zxid == seed.epoch << 32 | seed.after_zxid & _COUNTER
-        return is_unchanged and any(each._replace(epoch=seed.epoch) == seed for each in self.starts)
+        return any(each._replace(epoch=seed.epoch) == seed for each in self.starts)
 
     def has_forked(self, other: Lineage, zxid: int, time_ms: int | None = None) -> bool:
         """Whether the ``other`` history ends, at ``zxid``, in an epoch that this one never had.

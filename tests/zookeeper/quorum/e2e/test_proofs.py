@@ -95,7 +95,7 @@ async def test_after_a_member_has_run_standalone_one_history_wins_and_the_other_
             path.write_bytes(epoch_files[path])
         await them.start(1, 2, 3)
         paths = await proven(them)
-    if continues_epoch and writes < 6:
+    if writes < 6:
         assert b"/ensemble" in paths
         assert (b"/alone-0" in set_aside(tmp_path, 1)) == bool(writes)
         assert b"/alone-0" not in paths
@@ -113,6 +113,26 @@ async def test_a_member_that_ran_standalone_without_a_write_does_not_win(tmp_pat
         await them.start(1, 2, 3)
         assert b"/ensemble" in await proven(them)
     assert not any(set_aside(tmp_path, sid) for sid in (1, 2, 3))
+
+
+@pytest.mark.parametrize("restarted", [(), (2,), (2, 3)], ids=["leader serves", "bare quorum", "all restart"])
+async def test_a_standalone_start_by_mistake_does_not_undo_the_ensembles_later_writes(
+    tmp_path: Path, restarted: tuple[int, ...]
+) -> None:
+    async with members(tmp_path) as them:
+        await them.start(1, 2, 3)
+        await put(them.hosts(), "/app")
+        await them.trees()
+        await them.stop(1)
+        with Server(data_dir=tmp_path / "1") as server:
+            await put(server.address, *(f"/alone-{number}" for number in range(1 if restarted else 9)))
+        await put(them.hosts(3), "/later", "/later/still")
+        await them.trees()
+        if restarted:
+            await them.stop(2, 3)
+        await them.start(1, *restarted)
+        assert {b"/alone-0", b"/later"} & await proven(them) == {b"/later"}
+    assert b"/alone-0" in set_aside(tmp_path, 1)
 
 
 async def test_a_standalone_server_jumps_once(tmp_path: Path) -> None:
@@ -226,6 +246,20 @@ async def test_one_against_one_decides_nothing_until_the_third_returns(tmp_path:
     assert repairs(tmp_path) == [0, 0, 1]
 
 
+async def test_a_member_without_a_digest_does_not_help_to_outvote_other_data(tmp_path: Path) -> None:
+    async with members(tmp_path, **{"digest.enabled": "false"}) as them:
+        await them.launch(1)
+        them.settings = {}
+        await them.start(2, 3)
+        await put(them.hosts(), "/app")
+        assert await them.leader() == 3
+        other_data(them.peers[3].history.tree)
+        them.peers[3].history.tree.recompute_digest()
+        await asyncio.sleep(2)
+        assert is_withdrawn(them.peers[2])
+    assert repairs(tmp_path) == [0, 0, 0]
+
+
 async def test_repairs_that_do_not_last_end_until_the_operator_deletes_the_copies(tmp_path: Path) -> None:
     async with members(tmp_path) as them:
         await them.start(1, 2, 3)
@@ -268,6 +302,19 @@ async def test_a_restore_wins_against_a_member_that_has_kept_its_data(tmp_path: 
         assert {b"/app", b"/ensemble"} & await proven(them) == {b"/app"}
         assert them.peers[2].history.current_epoch > reached + EPOCH_JUMP // 2
     assert [b"/ensemble" in set_aside(tmp_path, 3), set_aside(tmp_path, 1), set_aside(tmp_path, 2)] == [True, b"", b""]
+
+
+async def test_a_backup_on_one_member_does_not_undo_the_writes_of_the_others(tmp_path: Path) -> None:
+    async with members(tmp_path) as them:
+        await leave_1_behind(them)
+        database = tmp_path / "1" / "version-2"
+        tree = recover(database, database, EXTENDED).tree
+        shutil.rmtree(database)
+        database.mkdir()
+        write_seed(database, tree)
+        await them.start(1, 2, 3)
+        assert b"/ensemble" in await proven(them)
+    assert not any(set_aside(tmp_path, sid) for sid in (2, 3))
 
 
 @pytest.mark.parametrize("reconfigures", ["false", "true"])

@@ -103,6 +103,8 @@ class Election:
         self.history_epochs: dict[int, int] = {}
         """The epoch of each server's history, as it said when it last began to look for a leader."""
         self.roll_call = RollCall(me, Standing.COMPLETE, (0, 0))
+        self.is_backup = False
+        """Whether this server's history is a restored backup that no leader has continued."""
         self._abstains = False
         self.founding_s = finalize_s
         """How long an empty quorum waits for the other voters at first. One with data takes longer to start."""
@@ -137,6 +139,13 @@ class Election:
         """
         return self.me in self.committed.observers and self.me not in self.voters
 
+    @property
+    def has_joined(self) -> bool:
+        """Whether a quorum had chosen the present leader without this server."""
+        heard = (*self._votes.items(), *self._outside.items())
+        settled = {sid for sid, each in heard if each.role is not Role.LOOKING}
+        return any(ensemble.is_quorum(settled) for ensemble in self.ensembles)
+
     def look(self, zxid: int, epoch: int, now: float, standing: Standing = Standing.COMPLETE) -> list[Output]:
         """Begin an election. ``zxid`` is the last one in this server's log, and ``epoch`` its current epoch."""
         self.role = Role.LOOKING
@@ -146,7 +155,7 @@ class Election:
         self._absent = {self.vote.leader} - {self.me} if self._replaces else set()
         self.round += 1
         is_voter = not self.observes
-        self.roll_call = RollCall(self.me, standing, (epoch, zxid))
+        self.roll_call = RollCall(self.me, standing, (epoch, zxid), is_backup=self.is_backup)
         self._abstains = is_voter and not self.roll_call.may_vote(self.ensembles)
         self._initial = Vote(
             *((self.me, zxid, self.round, epoch) if is_voter else (NOBODY, NOBODY, self.round, NOBODY))

@@ -276,7 +276,7 @@ class Elector:
         """Form no second ensemble with old data, if a voter has gone on far ahead without this server."""
         roll_call = self.election.roll_call
         is_far_ahead = notification.vote.epoch - roll_call.history[0] > EPOCH_JUMP // 2
-        if is_far_ahead and sender in self.election.voters and roll_call.standing is not Standing.INCOMPLETE:
+        if is_far_ahead and sender in self.election.voters and roll_call.standing is Standing.COMPLETE:
             theirs = self._parse(sender, notification.config)
             if theirs is not None and self.me not in theirs.members:
                 log.error("server %d has gone on without this server, which waits until it is a member again", sender)

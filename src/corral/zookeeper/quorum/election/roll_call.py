@@ -6,6 +6,9 @@ its data cannot do that. So it votes only if:
 - all voters look for a leader. Then no old leader counts on it, and the best of their histories is the best there is;
 - or a quorum does, and none of them was ever in an ensemble. That is a first start, or looks exactly like one;
 - or a quorum does, and the operator has accepted the loss.
+
+A restored backup is far ahead of every other history. So its voter leaves the election to the complete voters if they
+are a quorum: only a minority was restored, and the others have later writes.
 """
 
 from __future__ import annotations
@@ -25,8 +28,9 @@ if TYPE_CHECKING:
 class RollCall:
     """The voters that have answered in one election. A history is an epoch and a zxid."""
 
-    def __init__(self, me: int, standing: Standing, history: tuple[int, int]) -> None:
+    def __init__(self, me: int, standing: Standing, history: tuple[int, int], *, is_backup: bool = False) -> None:
         self._me = me
+        self._is_backup = is_backup
         self.standing = standing
         self.history = history
         self.accepts_loss = False
@@ -56,10 +60,22 @@ class RollCall:
 
     def may_vote(self, ensembles: Sequence[Ensemble]) -> bool:
         """See the module."""
-        if self.standing is Standing.COMPLETE or not self.missing(ensembles):
+        if self.standing is Standing.COMPLETE:
+            return True
+        if self._is_backup and is_quorum(ensembles, self._with_other_history()):
+            return False
+        if not self.missing(ensembles):
             return True
         needs_only_quorum = self.standing is Standing.NEW or self.accepts_loss
         return needs_only_quorum and is_quorum(ensembles, {self._me, *self.answers})
+
+    def _with_other_history(self) -> set[int]:
+        """The complete voters that are for a history of an ensemble, and not for this server's."""
+        return {
+            sid
+            for sid, each in self.answers.items()
+            if each.standing is Standing.COMPLETE and 0 < each.vote.epoch != self.history[0]
+        }
 
     def ahead_of(self, history: tuple[int, int], ensembles: Sequence[Ensemble]) -> set[int]:
         """The voters that have, or know of, a better history that can be elected."""

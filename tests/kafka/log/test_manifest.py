@@ -1,9 +1,11 @@
 """A start notices the files that an operator has removed, emptied or replaced, and nothing that the broker did."""
 
+import asyncio
 import os
 import random
 import shutil
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,6 +16,7 @@ from corral.kafka.log.manifest import FILE, Manifest
 from corral.kafka.log.partition_log import Origin
 from corral.kafka.log.recovery import aborts
 from corral.kafka.log.retention import retain
+from corral.kafka.log.segments import Segments
 from corral.kafka.log.truncation import Truncation
 from corral.kafka.records.batch import TRANSACTIONAL
 from corral.simulation.world.disk import Disk, PowerLostError
@@ -23,6 +26,7 @@ from corral.system.host import Machine
 from tests.support.kafka.compaction import compact
 from tests.support.kafka.log_manager import TOPIC_ID, opened
 from tests.support.kafka.record_batches import batch, marker
+from tests.support.waiting import until
 
 PLAIN = LogConfig(segment_bytes=160, retention_ms=-1)
 COMPACTED = LogConfig(segment_bytes=160, cleanup_policy=("compact",))
@@ -116,6 +120,40 @@ def test_a_segment_that_compaction_has_emptied_is_not_missed(tmp_path, offset):
     assert not segment.stat().st_size
     segment.unlink()
     assert findings(tmp_path, COMPACTED) == NOTHING
+
+
+def test_a_swap_that_the_start_finishes_is_no_loss(tmp_path, monkeypatch):
+    """The start keeps the old segments after the last batch of the new one."""
+    manager, log = start(tmp_path, COMPACTED)
+    put(log, [0, 1, 2, 3, 0, 2, 3, 4])
+    manager.close()
+    manager, log = start(tmp_path, LogConfig(segment_bytes=320, cleanup_policy=("compact",)))
+    with monkeypatch.context() as patch:
+        patch.setattr(Segments, "replace", Mock(side_effect=PowerLostError))
+        with pytest.raises(PowerLostError):
+            compact(log)
+    manager.abandon()
+    assert findings(tmp_path, COMPACTED) == NOTHING
+    assert [bool(files(tmp_path, offset, "log")[0].stat().st_size) for offset in (0, 2)] == [True, True]
+
+
+async def test_many_manifests_are_written_in_several_jobs(tmp_path, monkeypatch):
+    """One long job would hold up all syncs, and look like a disk that hangs."""
+    manager = opened(tmp_path)
+    for index in range(7):
+        put(manager.get_or_create("t", index, TOPIC_ID), [0])
+    manager.close()
+    remove(tmp_path.glob(f"*/{FILE}"))
+    (tmp_path / START_OFFSETS).write_text("0\n0\n")
+    monkeypatch.setattr("corral.kafka.log.dirs.directory._MANIFESTS_PER_JOB", 2)
+    manager = opened(tmp_path)
+    (directory,) = manager.directories
+    directory.write_checkpoints()
+    assert (len(list(tmp_path.glob(f"*/{FILE}"))), directory.keeps_manifests) == (2, False)
+    manager.start(asyncio.get_running_loop())
+    await until(lambda: directory.keeps_manifests)
+    assert len(list(tmp_path.glob(f"*/{FILE}"))) == 7
+    manager.close()
 
 
 def test_an_old_manifest_is_no_loss(tmp_path):
@@ -264,6 +302,17 @@ def test_all_indexes_are_built_together(tmp_path, patterns):
     aborted = with_transactions(tmp_path)
     for pattern in patterns:
         remove(tmp_path.glob(f"t-0/{pattern}"))
+    assert aborted_after_start(tmp_path) == aborted
+
+
+def test_an_empty_index_is_a_sign_of_transactions(tmp_path, monkeypatch):
+    aborted = with_transactions(tmp_path)
+    empty(tmp_path.glob("t-0/*.txnindex"))
+    (tmp_path / START_OFFSETS).write_text("0\n0\n")
+    # As in a large log whose producers have expired.
+    monkeypatch.setattr(aborts, "_names_transactions", lambda _: False)
+    find_doubtful = aborts.find_doubtful
+    monkeypatch.setattr(aborts, "find_doubtful", lambda *given, **_: find_doubtful(*given, reads_unknown=False))
     assert aborted_after_start(tmp_path) == aborted
 
 

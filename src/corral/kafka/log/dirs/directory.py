@@ -36,6 +36,8 @@ from corral.system.errors import DiskError, StorageError, is_disk_full
 
 log = logging.getLogger(__name__)
 
+_MANIFESTS_PER_JOB: Final = 64
+"""Each costs two syncs. Thousands in one job would hold up the syncs of the logs, and look like a disk that hangs."""
 LOCK_FILE: Final = ".lock"
 DELETE: Final = "-delete"
 FUTURE: Final = "-future"
@@ -88,6 +90,8 @@ class LogDirectory:
         """Set by :meth:`begin_generation`."""
         self.keeps_manifests = False
         """Whether the checkpoints say that the manifests of all logs are current."""
+        self.has_manifest_backlog = False
+        """Whether the last write of the checkpoints has left manifests for :meth:`write_manifests`."""
         self._manifests = Manifests.UNKNOWN
         self._formatted_id: str | None = None
         self._filesystem = filesystem
@@ -223,8 +227,8 @@ class LogDirectory:
             self._write(HIGH_WATERMARKS, [(*key, each.high_watermark) for key, each in logs])
             self._write(CLEANED_OFFSETS, [(*key, each.compacted_end) for key, each in logs if each.compacted_end])
 
-    def adopt_logs(self) -> None:
-        """Write the first manifests of a directory, if there is space. It runs in a thread. Raises StorageError."""
+    def write_manifests(self) -> None:
+        """Write some of the changed manifests, if there is space. It runs in a thread. Raises StorageError."""
         try:
             with self._writing:
                 self._write_starts(tuple(self.logs.items()))
@@ -233,10 +237,14 @@ class LogDirectory:
                 raise
 
     def _write_starts(self, logs: Sequence[tuple[PartitionKey, PartitionLog]]) -> None:
-        """Write the manifests and the start offsets."""
-        is_complete = True
-        for _, each in logs:
-            is_complete &= each.manifest.save_if_space()
+        """Write some of the changed manifests, and the start offsets. A manifest that lags only demands less."""
+        changed = [each.manifest for _, each in logs if not each.manifest.is_saved]
+        now, later = changed[:_MANIFESTS_PER_JOB], changed[_MANIFESTS_PER_JOB:]
+        is_complete = not later
+        for manifest in now:
+            is_complete &= manifest.save_if_space()
+        # Without progress, as on a full disk, the rest waits for the next checkpoint.
+        self.has_manifest_backlog = bool(later) and any(manifest.is_saved for manifest in now)
         starts = [(*key, each.start_offset) for key, each in logs if each.start_offset > each.first_stored_offset]
         self._recorded_starts = {(topic, index): start for topic, index, start in starts}
         self.keeps_manifests |= is_complete

@@ -321,5 +321,14 @@ class Maintenance:
     def _write(self, write: Callable[[LogDirectory], None]) -> Steps:
         for directory in self._logs.directories:
             if directory.failure is None:
-                self._logs.run_in_thread(directory, partial(write, directory), lambda: None)
+                self.write(directory, write)
             yield
+
+    def write(self, directory: LogDirectory, write: Callable[[LogDirectory], None]) -> None:
+        """Write files of a directory in its thread. Further jobs write the manifests that are left."""
+
+        def written() -> None:
+            if directory.has_manifest_backlog and directory.failure is None and self._loop is not None:
+                self.write(directory, LogDirectory.write_manifests)
+
+        self._logs.run_in_thread(directory, partial(write, directory), written)

@@ -218,7 +218,7 @@ class LogManager:
             if directory.failure is None:
                 self._workers[directory] = self._machine.worker(f"logs in {directory.path.name}", loop)
                 if not directory.keeps_manifests:
-                    self.run_in_thread(directory, directory.adopt_logs, lambda: None)
+                    self._maintenance.write(directory, LogDirectory.write_manifests)
             if any(opened.has_lost_records for opened in directory.logs.values()):
                 # The checkpoints have offsets that other records will get.
                 self.run_in_thread(directory, directory.write_high_watermarks, lambda: None)
@@ -277,6 +277,9 @@ class LogManager:
                     if flush is not None:
                         opened.end_flush(flush)
                 directory.write_checkpoints()
+                if directory.has_manifest_backlog:
+                    self._machine.run_all(opened.manifest.save_if_space for opened in directory.logs.values())
+                    directory.write_manifests()
                 if len(in_use) == len(directory.logs):
                     directory.mark_clean(broker_epoch)
             except StorageError as error:

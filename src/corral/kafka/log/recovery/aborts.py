@@ -40,6 +40,8 @@ def find_doubtful(segments: Sequence[Segment], manifest: Manifest, *, reads_unkn
     """
     entries = {each.base_offset: each for each in (manifest.active, *manifest.segments) if each is not None}
     wrong, unknown = set(), set()
+    # An empty file counts, too.
+    has_index = any(each.has_aborted for each in segments)
     for segment in segments:
         if segment.has_aborted:
             segment.note_aborts(transaction_index.digest_of(segment.path(TRANSACTION_INDEX)))
@@ -49,7 +51,7 @@ def find_doubtful(segments: Sequence[Segment], manifest: Manifest, *, reads_unkn
                 unknown.add(segment)
         elif entry.aborts != segment.aborts:
             wrong.add(segment)
-    if unknown and (reads_unknown or any(each.has_aborted for each in segments) or _names_transactions(segments[0])):
+    if unknown and (reads_unknown or has_index or _names_transactions(segments[0])):
         return wrong | unknown
     return wrong
 

@@ -49,8 +49,10 @@ def compare(manifest: Manifest, sizes: Mapping[int, int], recovery_point: int, *
     bases = sorted(sizes)
     if manifest.rewritten is not None:
         new, end = manifest.rewritten
-        is_done = sizes.get(new.base_offset) == new.size and not any(new.base_offset < base < end for base in bases)
-        manifest = manifest.after_rewrite() if is_done else manifest._replace(rewritten=None)
+        # A start that finishes the swap keeps the old segments after the last batch of the new one.
+        end = min((base for base in bases if new.base_offset < base < end), default=end)
+        is_done = sizes.get(new.base_offset) == new.size
+        manifest = manifest._replace(rewritten=(new, end) if is_done else None).after_rewrite()
     if bisect_right(bases, manifest.closed_end) < bisect_right(bases, recovery_point):
         # The checkpoints are written after the manifest, so this one is an old copy.
         return Differences(manifest.ending_at(0), [], [], has_lost_end=False)

@@ -304,7 +304,10 @@ class PartitionLog:
         try:
             self.leader_epochs.assign(epoch, self.end_offset)
             # What a leader has is the partition's content from now on.
-            self.manifest.update(self.manifest.content._replace(needs_recopy=False, source_id=0))
+            content = self.manifest.content
+            # Other records get the offsets after the end. Every follower would seem to have missed a removal there.
+            removed_end = min(content.removed_end, self.end_offset)
+            self.manifest.update(content._replace(needs_recopy=False, source_id=0, removed_end=removed_end))
             if self.gap_offset is not None:
                 log.error("%s leads without some records from offset %d on", self.directory, self.gap_offset)
                 segments = self._segments.from_offset(self.gap_offset)

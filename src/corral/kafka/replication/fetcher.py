@@ -462,7 +462,8 @@ class Fetcher:
         if latest < partition_log.end_offset:
             self._truncate(partition, latest, "the leader's log ends there")
         elif earliest > partition_log.end_offset:
-            self._truncate(partition, earliest, f"the leader's log begins at {earliest}", producers)
+            reason = f"the leader has deleted the records before {earliest}, as retention and DeleteRecords do"
+            self._truncate(partition, earliest, reason, producers)
         else:
             self._pause(partition, "it has no records there")
 

@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.replication.log_summaries import has_offset
+from corral.kafka.protocol.messages.data import LogSummaryQuery
+from corral.kafka.replication.log_summaries import has_offset, summarize
 from corral.system import timeouts
 from corral.system.backoff import Backoff
 from corral.system.errors import StorageError
@@ -146,8 +147,11 @@ class Recopies:
         has_fetched = passed is not None and passed.leader_epoch == partition.leader_epoch
         if not (has_fetched or partition.is_eligible or self._broker_id in partition.isr):
             return True
-        # Such a controller knows no better than to trust the ISR, and the leader will shrink that.
-        return await self._withdraw(partition, partition.leader) == ErrorCode.UNSUPPORTED_VERSION
+        if await self._withdraw(partition, partition.leader) != ErrorCode.UNSUPPORTED_VERSION:
+            return False
+        # Such a controller would elect an empty log in the ISR. The leader shrinks that, because nothing is fetched.
+        state = self._metadata.partition(partition.topic, partition.index)
+        return state is not None and self._broker_id not in state.isr
 
     def _lacking_bytes(self, partition: Partition, leader_size: int, cut_bytes: int) -> int:
         """The space that is missing to set the end of a log aside, and to fetch the leader's records in its place."""
@@ -213,6 +217,10 @@ class Recopies:
             raise RecopyRefusedError(ErrorCode.LEADER_NOT_AVAILABLE, f"broker {source} does not respond for it")
         if summary.lost_head_end > max(partition_log.start_offset, partition_log.lost_head_end):
             reason = f"broker {source} lacks the records before offset {summary.lost_head_end}, which this replica has"
+            raise RecopyRefusedError(ErrorCode.POLICY_VIOLATION, reason)
+        own = summarize(partition, LogSummaryQuery(broker_id=self._broker_id))
+        if 0 <= summary.gap_offset < partition_log.end_offset and has_offset(own, summary.gap_offset):
+            reason = f"broker {source} lacks records from offset {summary.gap_offset} on, which this replica has"
             raise RecopyRefusedError(ErrorCode.POLICY_VIOLATION, reason)
         if lacking := self._lacking_bytes(partition, summary.size, partition_log.size):
             raise RecopyRefusedError(ErrorCode.POLICY_VIOLATION, f"its disk lacks {lacking} bytes for the copy")

@@ -13,7 +13,9 @@ from corral.kafka.admin.replicas import elect_leaders
 from corral.kafka.client.client import KafkaClient
 from corral.kafka.client.errors import BrokerError, UnsupportedError
 from corral.kafka.client.properties import ClientProperties
+from corral.kafka.controller import isr_changes
 from corral.kafka.log.dirs.manager import LogManager
+from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.topics import (
     CreatableReplicaAssignment,
     CreatableTopic,
@@ -22,6 +24,7 @@ from corral.kafka.protocol.messages.topics import (
 )
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.records.batch import Record, build_batch, read_records
+from corral.kafka.replication.incomplete_leaders import IncompleteLeaders
 from corral.kafka.server.handlers import log_offsets
 from corral.kafka.server.handlers.log_dirs import LogDirHandlers
 from corral.ops.cluster import inspection
@@ -258,6 +261,48 @@ async def test_an_old_copy_of_the_directory_has_missed_a_removal(tmp_path):
         await topic.cluster.start(3)
         await topic.is_whole()
         assert b"0" not in topic.values(3)
+
+
+async def test_removals_beyond_the_end_of_a_leader_cause_no_copy(tmp_path):
+    async with topic_of(tmp_path, {**COMPACTED, "unclean.leader.election.enable": "true"}) as topic:
+        await topic.compact()
+        await topic.write((b"0", None))
+        await topic.compact()
+        for broker_id in (1, 2, 3):
+            await topic.cluster.stop(broker_id)
+        for broker_id in (1, 2, 3):
+            for offset, _ in segments(topic.directory(broker_id))[1:]:
+                topic.remove(broker_id, offset)
+            await topic.cluster.start(broker_id)
+        await topic.is_whole()
+        await topic.write((b"later", b"v"))
+        await topic.is_whole()
+        first = topic.leader.leader
+        before = {each: topic.recopies(each) for each in (1, 2, 3) if each != first}
+        await topic.cluster.stop(first)
+        await topic.write((b"last", b"v"))
+        assert {each: topic.recopies(each) for each in before} == before
+
+
+async def test_under_an_older_controller_a_replica_keeps_its_log_while_it_is_in_the_isr(tmp_path, monkeypatch):
+    monkeypatch.setattr(isr_changes, "_withdraw", lambda *_: ErrorCode.UNSUPPORTED_VERSION)
+    async with topic_of(tmp_path) as topic:
+        whole, manifest = topic.records(2), topic.replica(2).log.manifest
+        manifest.update(manifest.content._replace(needs_recopy=True))
+        await topic.cluster.stop(3)
+        await until(lambda: topic.recopies(2))
+        assert 2 not in topic.leader.isr
+        await until(lambda: 2 in topic.leader.isr)
+        assert topic.records(2) == whole
+
+
+async def test_no_operator_sets_the_only_copy_of_a_gap_aside(tmp_path, monkeypatch):
+    monkeypatch.setattr(IncompleteLeaders, "leadership_changed", lambda *_: None)
+    async with topic_of(tmp_path, replicas=(3, 1)) as topic, topic.client() as client:
+        manifest = topic.leader.log.manifest
+        manifest.update(manifest.content._replace(accepted_gap=(4, 10)))
+        with pytest.raises(BrokerError, match="broker 3 lacks records from offset 4 on"):
+            await recopy_replica(client, "t", 0, 1)
 
 
 async def test_a_new_copy_knows_the_epochs_and_removals_of_its_source(tmp_path):

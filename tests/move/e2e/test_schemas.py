@@ -231,6 +231,35 @@ def test_nothing_is_appended_to_a_registry_with_other_ids(brokers, move, restore
     assert not copied(target)
 
 
+def delete_for_good(broker, subject):
+    producer = Producer(broker)
+    producer.produce("_schemas", None, schema_record(subject, 1, {"id": 1, "schema": ORDER})[0])
+    producer.flush()
+
+
+@pytest.mark.parametrize(
+    ("schema_id", "subject"), [(1, "orders-value"), (7, "orders-value"), (1, "refunds-value")], ids=str
+)
+def test_a_schema_that_the_source_has_deleted_does_not_spoil_the_targets(brokers, move, schema_id, subject):
+    source, target = brokers
+    register(target, schema_id, REFUND, subject)
+    register(source, 1, ORDER)
+    delete_for_good(source, "orders-value")
+    assert "has deleted version 1 of orders-value" in move("run", "--once", topic="*", status=1)
+    assert registry_of(target) == {(subject, 1): (schema_id, REFUND)}
+
+
+def test_the_deletion_of_a_copied_schema_is_copied(brokers, move):
+    source, target = brokers
+    register(source, 1, ORDER)
+    move("run", "--once", topic="*")
+    delete_for_good(source, "orders-value")
+    move("run", "--once", topic="*")
+    assert not registry_of(target)
+    register(target, 2, REFUND)
+    move("run", "--once", topic="*")
+
+
 def test_a_whole_backup_goes_into_a_cluster_with_its_own_registry(brokers, restore):
     source, target = brokers
     register(source, 2, ORDER)

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 _LONG_BYTES: Final = 8
 _CONVINCING_SAMPLES: Final = 4
-_OTHER_REGISTRY: Final = "if they use another registry, name it with --to-registry URL"
+_OTHER_REGISTRY: Final = "if consumers keep the source's registry or use a third one, add --to-registry with its URL"
 
 
 @dataclass(frozen=True, slots=True)

@@ -60,6 +60,8 @@ class Schemas:
         self.place = place
         self.by_name: dict[SchemaId, Known] = {}
         self.versions: dict[tuple[str, int], Known] = {}
+        self.removed: dict[tuple[str, int], list[Known]] = {}
+        """The schemas that versions had before they were deleted for good, as far as compaction has left them."""
         self.in_contexts: set[tuple[str, int]] = set()
         """Subjects, without their context, and ids. Each context counts its own ids, so these are not compared."""
         self.max_id = 0
@@ -89,7 +91,7 @@ class Schemas:
 
     def clear(self) -> None:
         """Forget all records."""
-        self.by_name, self.versions, self.in_contexts = {}, {}, set()
+        self.by_name, self.versions, self.removed, self.in_contexts = {}, {}, {}, set()
         self.revision += 1
 
     def apply(self, key: bytes | None, value: bytes | None) -> None:
@@ -127,6 +129,7 @@ class Schemas:
     def _remove(self, version: tuple[str, int]) -> None:
         if (schema := self.versions.pop(version, None)) is not None:
             self.revision += 1
+            self.removed.setdefault(version, []).append(schema)
             del schema.versions[version]
             for name in () if schema.versions else (schema.id, schema.guid):
                 if name is not None and self.by_name.get(name) is schema:

@@ -127,6 +127,27 @@ def find_collision(source: Schemas, target: Schemas) -> str | None:
             return (
                 f"version {number} of {subject} has id {ours.id} in {source.place}, and {theirs.id} in {target.place}"
             )
+    return _find_deleted_collision(source, target)
+
+
+def _find_deleted_collision(source: Schemas, target: Schemas) -> str | None:
+    """The records of a deleted schema are appended, too, and their tombstone would delete the target's own version."""
+
+    def is_other(theirs: Known | None, *candidates: Known | None) -> bool:
+        return theirs is not None and not any(
+            ours and ours.id == theirs.id and _has_same_own_text(ours, source, theirs, target) for ours in candidates
+        )
+
+    for version, deleted in source.removed.items():
+        if version in target.removed:
+            # The target has those records already.
+            continue
+        what = f"{source.place} has deleted version {version[1]} of {version[0]}"
+        if is_other(target.versions.get(version), source.versions.get(version), *deleted):
+            return f"{what}, which is another schema in {target.place}"
+        for name in (each.id for each in deleted if each.id is not None):
+            if is_other(target.find(name), source.find(name), *deleted):
+                return f"{what}, whose id {name} is another schema in {target.place}"
     return None
 
 

@@ -137,7 +137,7 @@ async def judge_and_register(
 async def read_collision(client: CopyClient, source: Schemas, target: Schemas) -> str | None:
     """As :func:`find_collision`, while the event loop goes on. Raises ClientError, CopyError."""
     results: list[str | None] = [None]
-    if source.is_known and target.is_known:
+    if (source.is_known or source.removed) and target.is_known:
         await _aside(client, lambda: results.append(find_collision(source, target)))
     return results[-1]
 

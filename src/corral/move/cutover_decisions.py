@@ -211,24 +211,25 @@ def before_own(steps: Iterable[Step], own: Mapping[TopicPartition, int]) -> list
 
 
 def first_steps(observed: Observed, evidence: Evidence) -> tuple[list[Step], list[str]]:
-    """Steps to the first record of the partitions without an offset, and warnings.
+    """Steps to the start of the empty partitions without an offset, and warnings about the others.
 
-    Without an offset, a consumer with ``auto.offset.reset=latest`` would skip all that comes before it starts.
+    Without an offset, a consumer with ``auto.offset.reset=latest`` would skip all that comes before it starts. But it
+    does not want old records, and no broker knows that setting. So where there are some, it gets no offset.
     """
-    name, entering = observed.group.name, observed.entering
+    name, leaving, entering = observed.group.name, observed.leaving, observed.entering
     partitions = [each for each in observed.without_offset if each not in observed.entered_offsets]
-    copied = {*entering.copies, *observed.leaving.copies} & entering.ends.keys()
+    copied = {*entering.copies, *leaving.copies} & entering.ends.keys()
+    filled = [each for each in partitions if evidence.high_watermarks[each] > leaving.ends[each][0]]
+    # The entered cluster may still have what the left one has deleted.
+    old = {*filled, *(each for each in copied & {*partitions} if leaving.ends[each][0] and range(*entering.ends[each]))}
     steps = [
-        Step(each, observed.leaving.ends[each][0], entering.ends[each][0], 0, is_first=True)
+        Step(each, leaving.ends[each][0], entering.ends[each][0], 0, is_first=True)
         for each in partitions
-        if each in copied
+        if each in copied and each not in old
     ]
-    filled = [each for each in partitions if evidence.high_watermarks[each] > observed.leaving.ends[each][0]]
     warnings = []
-    if begun := [each for each in filled if each in copied]:
-        warnings.append(
-            f"{name} has no offset in {listed(begun)}: it begins at the first record, whatever its auto.offset.reset"
-        )
+    if unknown := sorted(old & copied):
+        warnings.append(f"{name} has no offset in {listed(unknown)}: with auto.offset.reset=latest it skips records")
     if lacking := [each for each in filled if each not in copied]:
         warnings.append(
             f"{name} has no offset in {listed(lacking)}, which no run has copied:"

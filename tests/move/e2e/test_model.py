@@ -683,6 +683,7 @@ def cutover_leaves_records_behind(patch):
 
 def cutover_goes_to_the_start(patch):
     patch.setattr(cutover_decisions, "resume", lambda *_, **__: (0, []))
+    patch.setattr("corral.move.cutover_risks._repeated", lambda *_: ())
 
 
 def cutover_goes_to_the_end(patch):

@@ -213,7 +213,9 @@ def test_a_group_that_has_read_on_at_the_target_is_not_set_back_silently(brokers
     move("run", "--once")
     create_group(source, "classic", "g", ("t", 0), 1)
     create_group(target, "classic", "g", ("t", 0), 3)
-    assert "reads records again that it has read there, in t-0 from offset 1" in move("cutover", "g")
+    for options, status, offset in (((), 1, 3), (("--force",), 0, 1)):
+        assert "again that it has read there, in t-0 from offset 1" in move("cutover", "g", *options, status=status)
+        assert offsets(target, "g") == {("t", 0): offset}
 
 
 def test_a_group_does_not_skip_what_only_the_target_has_deleted(brokers, move):
@@ -228,14 +230,16 @@ def test_a_group_does_not_skip_what_only_the_target_has_deleted(brokers, move):
     assert "from 1 to 2" in move("cutover", "g")
 
 
-def test_a_partition_without_an_offset_gets_one(brokers, move):
+def test_a_partition_without_an_offset_gets_one_unless_it_has_old_records(brokers, move):
     source, target = brokers
-    source.create_topic("t", 3)
-    write(source, "a1", partition=1)
+    source.create_topic("t", 4)
+    for partition in (1, 3):
+        write(source, "a1", partition=partition)
     move("run", "--once")
+    delete_records(source, ("t", 3), 1)
     create_group(source, "classic", "g", ("t", 0), 0)
-    assert "g has no offset in t-1: it begins at the first record" in move("cutover", "g")
-    assert offsets(target, "g") == {("t", 0): 0, ("t", 1): 0, ("t", 2): 0}
+    assert "g has no offset in t-1, t-3: with auto.offset.reset=latest it skips" in move("cutover", "g")
+    assert offsets(target, "g") == {("t", 0): 0, ("t", 2): 0}
 
 
 def test_a_returning_group_is_told_what_the_old_cluster_lacks(brokers, move):

@@ -368,7 +368,8 @@ class Operator(Story):
             here, wanted = before[partition]
             about = " ".join(line for line in said if str(partition) in line)
             what = f"{reader.name} had {wanted} of {here} to read in {partition}, and now has {ahead} of {there}"
-            if partition.topic not in topics:
+            # A repeated command has changed nothing where the group has no offset.
+            if partition.topic not in topics or (not has_moved and wanted is None and ahead is None):
                 continue
             wanted = here - reader.seen - reader.given_up if wanted is None else wanted
             reader.repeating |= wanted & reader.seen

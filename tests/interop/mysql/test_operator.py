@@ -91,6 +91,14 @@ class Shop(Task):
             self.wait(lambda: self.is_same(table))
             self.catch_up()
 
+    def align(self):
+        """Run until the task has compared the columns and indexes after all DDL."""
+        altered = f"""SELECT 1 FROM corral_replicator.marks WHERE task = '{self.name}' AND mark LIKE '%ered": true%'"""
+        with self:
+            self.catch_up()
+            self.wait(lambda: not self.target.run(altered))
+            self.catch_up()
+
     def stops(self, pattern):
         with self, pytest.raises(ReplicationError, match=pattern):
             self.wait(lambda: False)
@@ -145,6 +153,32 @@ def test_an_emptied_table_gets_a_snapshot_and_keeps_its_definition(shop):
     task.write("INSERT INTO t (id) VALUES (4)", "UPDATE t SET v = 1")
     task.copy()
     assert ("own", 1, (1, "v")) in indexes_of(task.target, f"{task.name}.t")
+
+
+def test_a_table_that_is_emptied_right_before_a_conflict_gets_a_snapshot(shop, monkeypatch):
+    monkeypatch.setattr("corral.mysql.sinks.database.ownership._INSPECTION_S", LIMIT_S)
+    task = shop(*KEYED, pair=(MYSQL, MARIADB))
+    task.copy()
+    with task:
+        task.tamper("DELETE FROM t")
+        task.write("UPDATE t SET v = 1")
+        with pytest.raises(ReplicationError, match="changed by others"):
+            task.wait(lambda: False)
+    task.copy()
+
+
+def test_an_archive_is_accepted_once(shop, caplog):
+    caplog.set_level(logging.INFO)
+    task = shop(*KEYED, pair=(MYSQL, MARIADB))
+    task.copy()
+    task.write("SET sql_log_bin = 0", "DELETE FROM t WHERE id = 1")
+    task.tamper("OPTIMIZE TABLE t")
+    task.stops("1 rows are only at the target.* as in an archive, `task rewind`")
+    with task.starting_at(read_position(task.position())):
+        task.catch_up()
+    task.tamper("OPTIMIZE TABLE t")
+    with task:
+        task.wait(lambda: "has the rows of the source" in caplog.text)
 
 
 def test_another_start_at_is_refused_until_a_rewind(shop):
@@ -287,6 +321,24 @@ def test_indexes_are_those_of_the_source_after_a_migration(shop, own_index, capl
     assert (task.verify(), task.verify(ignore_indexes=True)) == ([f"{task.name}.c"], [])
 
 
+def test_an_index_stays_whose_name_an_own_one_has_taken(shop):
+    task = shop(*KEYED, pair=(MYSQL, MARIADB))
+    task.copy()
+    task.tamper("ALTER TABLE t ADD KEY (v)")
+    task.write("ALTER TABLE t ADD UNIQUE (v, id)")
+    task.align()
+    assert ("v_2", 0, (2, "id")) in indexes_of(task.target, f"{task.name}.t")
+    assert task.verify() == []
+
+
+def test_a_column_whose_drop_was_skipped_keeps_its_values(shop):
+    task = shop(*KEYED, "UPDATE t SET v = id", pair=(MYSQL, MARIADB))
+    task.copy()
+    task.write("ALTER TABLE t DROP v", "ALTER TABLE t ADD w INT")
+    task.skipping().align()
+    assert task.tamper("SELECT SUM(v), COUNT(w) FROM t") == ((6, 0),)
+
+
 @pytest.mark.parametrize("excluded", [(), ("*._*",), ("*._t_del",), ("*._t_gho",)], ids=str)
 def test_an_online_schema_change_keeps_what_only_the_target_has(shop, excluded):
     task = shop(*KEYED)
@@ -331,6 +383,23 @@ def test_a_table_with_columns_of_its_own_is_compared_in_place_of_a_copy(shop):
     task.write("ALTER TABLE t MODIFY n VARCHAR(9)", "ALTER TABLE t MODIFY d DATE")
     task.stops("it is not a copy: 1 rows are changed")
     assert task.tamper("SELECT n, note FROM t") == (("5", 7),)
+
+
+def test_rows_that_only_the_target_has_are_not_lost_to_a_copy(shop, caplog):
+    caplog.set_level(logging.INFO)
+    task = shop(*KEYED, "INSERT INTO t (id) VALUES (4), (5)", pair=(MYSQL, MARIADB))
+    task.copy()
+    # The task is behind, so the target has these rows only until it has caught up.
+    task.write("ALTER TABLE t MODIFY v VARCHAR(9)", "DELETE FROM t WHERE id > 3")
+    task.copy()
+    assert "is copied from the source" in caplog.text
+    task.write("SET sql_log_bin = 0", "DELETE FROM t WHERE id < 3")
+    task.write("ALTER TABLE t ADD w INT DEFAULT (1)")
+    with task:
+        task.wait(lambda: "has the rows of the source" in caplog.text)
+    task.write("ALTER TABLE t ADD KEY k (v)", "ALTER TABLE t ALTER INDEX k INVISIBLE")
+    task.stops("refuses a schema change")
+    assert task.tamper("SELECT COUNT(*) FROM t") == ((3,),)
 
 
 def test_mysql_takes_the_defaults_of_mariadb(shop):

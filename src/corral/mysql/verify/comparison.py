@@ -138,8 +138,8 @@ def audit_table(
 ) -> str:
     """How the rows of a copy differ from the source's, for its running task; empty if they do not.
 
-    Columns that only the target has, and rows of other tasks, do not count. Raises ReplicationError if the rows cannot
-    be compared now.
+    Columns that only the target has, and rows of other tasks or of an archive, do not count. Raises ReplicationError if
+    the rows cannot be compared now.
 
     Args:
         catch_up: returns when the task has committed all that the source has done up to the call.
@@ -151,9 +151,13 @@ def audit_table(
         return ""
     # DDL that was on the way makes the result void.
     catch_up()
-    is_shared = has_other_writers(target.query, settings.name, settings.selection.target(name))
+    table = settings.selection.target(name)
+    mark = read_marks(target.query, settings.name).get(table)
+    is_shared = (mark is not None and mark.has_own_rows) or has_other_writers(target.query, settings.name, table)
     if result.is_undecided or (result.problem and is_shared):
         raise ReplicationError(str(result.problem))
+    if is_shared and result.has_more and not (result.missing or result.changed):
+        raise ReplicationError("the target has too many rows of its own to compare the others")
     kinds = {
         "missing": result.missing,
         "changed": result.changed,

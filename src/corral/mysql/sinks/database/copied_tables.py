@@ -212,7 +212,7 @@ class CopiedTables:
             self.inspect(names if self._fills_emptied else (), seen)
             watch.stamp(names)
             for name in names:
-                watch.trust(name)
+                watch.accept(name)
             return
         written_s, committed_s = (
             read_update_times(self._target.query, set(map(target, names))),
@@ -226,7 +226,9 @@ class CopiedTables:
                 # With a key, a change that meets another row is a conflict, and a repair is possible.
                 watch.doubt(name, "others have written to it while the task did not run")
         recent = {name for name in names if written_s.get(target(name), 0) >= committed_s}
-        self.inspect(names, seen, names if doubt else unmarked | recent)
+        # A run that repeats or skips a transaction takes no snapshot, and only doubts an emptied table.
+        doubted = {name for name in names if (mark := watch.mark(name)) and mark.doubt}
+        self.inspect(names, seen, unmarked | recent | doubted)
 
     def inspect(
         self,
@@ -383,7 +385,9 @@ class CopiedTables:
 
     def can_copy_again(self, name: TableName) -> bool:
         """Whether a new snapshot of a table would lose nothing."""
-        return self.watch.is_active and not self._source.sharing(self._selection, name) and not self._own_columns(name)
+        if not self.watch.is_active or self._source.sharing(self._selection, name):
+            return False
+        return not self._own_columns(name) and not self.watch.note_own_rows(name)
 
     def can_create(self, name: TableName) -> bool:
         """Whether the target takes the definition that a table has at the source now. There must be no transaction."""

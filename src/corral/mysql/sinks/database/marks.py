@@ -44,6 +44,8 @@ class Mark:
     identity: Identity = field(default_factory=Identity)
     has_rows: bool = False
     """True only if the task's own changes cannot have emptied the table."""
+    has_own_rows: bool = False
+    """Whether it was found to have rows that the source lacks, as an archive has. Then those are no difference."""
     is_left: bool = False
     """Whether the settings have taken the task away from this table, so that it misses changes."""
     doubt: str = ""

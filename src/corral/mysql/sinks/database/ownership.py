@@ -21,10 +21,9 @@ if TYPE_CHECKING:
 REPLACED: Final = "it was replaced or rebuilt at the target"
 EMPTIED: Final = "it was emptied at the target"
 AFTER_DIFFERENCE: Final = (
-    "drop or empty the table, or copy it again with"
-    " `corral replicator task snapshot TASK DATABASE.TABLE --zookeeper HOST:PORT`. If the target was loaded from a"
-    " dump, load it again and `task rewind` to the position of the dump. A rewind to the task's own position accepts"
-    " the rows as they are"
+    "if the rows differ on purpose, as in an archive, `task rewind` to the task's own position. If the target was"
+    " loaded from a dump, load it again and `task rewind` to the position of the dump. To replace all its rows, drop or"
+    " empty the table, or run `corral replicator task snapshot TASK DATABASE.TABLE --zookeeper HOST:PORT`"
 )
 _INSPECTION_S: Final = 5.0
 _INSPECTION_SHARE: Final = 0.01

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from corral.mysql.schema.selection import Selection, TableName
     from corral.mysql.schema.shapes import Shape
     from corral.mysql.sinks.database.copied_tables import CopiedTables
+    from corral.mysql.sinks.database.marks import Mark
     from corral.mysql.sinks.database.table_adjustments import TableAdjustments
     from corral.mysql.sinks.database.target import Target
     from corral.mysql.source.database import Source
@@ -80,7 +81,7 @@ class ShapeAlignment:
         """The target may have dropped another index than the source. The one that stays must refuse no rows."""
         mark, table = self._watch.mark(name), self._selection.target(name)
         unique = [part for part, text in mark.made.items() if text.startswith("UNIQUE")] if mark else []
-        if mark is None or not {*unique} - {PRIMARY}:
+        if mark is None or not {*unique} - {PRIMARY} or not self._can_align(name):
             return
         ours = read_source_shape(self._source.query, self._selection, name).values()
         definitions = part_definitions(show_create_table(self._target.query, table) or "")
@@ -112,12 +113,11 @@ class ShapeAlignment:
                 mark.is_altered = False
                 self._watch.store(name, mark)
 
+    def _can_align(self, name: TableName) -> bool:
+        return not (is_denied(self._source, name) or self._source.sharing(self._selection, name))
+
     def _read(self, name: TableName) -> _Reading | None:
-        if (
-            self._watch.mark(name) is None
-            or is_denied(self._source, name)
-            or self._source.sharing(self._selection, name)
-        ):
+        if self._watch.mark(name) is None or not self._can_align(name):
             return None
         # This waits for DDL that is in the binlog and not visible yet.
         definition = show_create_table(self._source.query, name) or ""
@@ -128,8 +128,12 @@ class ShapeAlignment:
         mark, ours = self._watch.note_own_parts(name), reading.shape
         if mark is None or not ours:
             return
+        self._keep_as_own(name, mark, ours)
         theirs, left_alone = mark.made, {*mark.own, *mark.omitted, *mark.dropped}
         parts = [part for part in {**theirs, **ours} if part not in left_alone and ours.get(part) != theirs.get(part)]
+        # A person's index has the name that the source has chosen, so the target has given the source's another one.
+        displaced = {text for part, text in ours.items() if is_index(part) and mark.own.get(part, text) != text}
+        parts = [part for part in parts if part in ours or theirs[part] not in displaced]
         if self._selection.column_names(name):
             # An index is named after its first column, so the two sides have other names with good reason.
             unmatched = {*unmatched_indexes(ours, theirs), *unmatched_indexes(theirs, ours)}
@@ -147,6 +151,12 @@ class ShapeAlignment:
             self._tables.discard(name, reason)
         else:
             log.warning("%s should be corrected at the target, because %s", name, reason)
+
+    def _keep_as_own(self, name: TableName, mark: Mark, ours: Shape) -> None:
+        """No DDL leaves a column only at the target. A person has skipped its DROP, so its values are wanted."""
+        for part in [part for part in mark.made if not is_index(part) and part not in ours]:
+            mark.own[part] = mark.made.pop(part)
+        self._watch.store(name, mark)
 
     def _replace_indexes(self, name: TableName, parts: list[str], reading: _Reading, reason: str) -> bool:
         """Give the copy the source's version of these indexes. Returns False if the target refuses that."""

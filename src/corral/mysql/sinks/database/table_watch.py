@@ -11,8 +11,11 @@ from corral.mysql.errors import ReplicationError
 from corral.mysql.findings import raise_for_errors
 from corral.mysql.schema.definitions import show_create_table
 from corral.mysql.schema.shapes import PRIMARY, is_index, part_definitions, read_source_shape, read_target_shape
+from corral.mysql.servers import quoted
 from corral.mysql.sinks.database.marks import Identity, Mark, has_rows, read_identities
 from corral.mysql.sinks.database.ownership import AFTER_DIFFERENCE, REPLACED, Change, check_reloaded, look_at
+from corral.mysql.source.later_changes import may_lose_rows
+from corral.mysql.source.privileges import is_denied
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
@@ -135,6 +138,26 @@ class TableWatch:
         for table, name in origins.items():
             self._marks.put(table, Mark(name, *seen[table], is_left=True) if table in seen else None)
 
+    def note_own_rows(self, name: TableName) -> bool:
+        """Whether a copy has more rows than the source and its binlog explain. This counts the rows of both sides."""
+        mark, table, source = self.mark(name), self._selection.target(name), self._source
+        if mark is None or is_denied(source, name) or not source.schema(name) or not self._target.tables.schema(table):
+            return False
+        ((ours,),) = source.query(f"SELECT COUNT(*) FROM {quoted(*name)}")
+        if not self._target.query(f"SELECT 1 FROM {quoted(*table)} LIMIT {int(ours)}, 1"):
+            return False
+        keys = source.foreign_keys(self._selection)
+        parents = {key.parent for key in keys.keys if name in keys.effects(key.parent, None)}
+        position = self._target.position
+        # After a rewind to GTIDs or a failover, the place in the binlog is unknown. Then the rows are kept.
+        can_tell = position.file and position.server == source.server.identity
+        if can_tell and not self._target.has_other_writers(table) and may_lose_rows(source, name, parents, position):
+            return False
+        log.info("%s has rows that the source lacks", table)
+        mark.has_own_rows = True
+        self.store(name, mark)
+        return True
+
     # Doubts
 
     def doubt(self, name: TableName, reason: str) -> None:
@@ -150,6 +173,12 @@ class TableWatch:
         self.doubts.pop(name, None)
         if mark := self.mark(name):
             self.store(name, replace(mark, doubt="", difference=""))
+
+    def accept(self, name: TableName) -> None:
+        """A person vouches for a table. Rows that only the target has then stop the task no second time."""
+        if (mark := self.mark(name)) and mark.difference:
+            self.note_own_rows(name)
+        self.trust(name)
 
     def judge(self, name: TableName, difference: str) -> None:
         """Take the result of a comparison, and commit it. Raises ReplicationError if the rows differ."""

@@ -18,7 +18,7 @@ from corral.mysql.servers import disconnect, identify, query, quoted, text_liter
 from corral.mysql.settings import ConflictRule
 from corral.mysql.sinks.database.batches import BEGIN, COMMIT, run_alone, run_batch
 from corral.mysql.sinks.database.bulk_inserts import takes_bulk_inserts
-from corral.mysql.sinks.database.checkpoints import CheckpointStore, PendingChange, read_marks
+from corral.mysql.sinks.database.checkpoints import CheckpointStore, PendingChange, has_other_writers, read_marks
 from corral.mysql.sinks.database.conflicts import Conflicts
 from corral.mysql.sinks.database.connections import TRANSIENT_ERRORS, Connector, prepare_schema_change
 from corral.mysql.sinks.database.expression_settings import (
@@ -165,6 +165,10 @@ class Target:
     def committed_s(self) -> int:
         """When the previous runner has committed last, by the target's clock."""
         return self._store.committed_s
+
+    def has_other_writers(self, table: TableName) -> bool:
+        """Whether another task also copies rows into a table."""
+        return has_other_writers(self.query, self._task, table)
 
     def existing(self, names: Collection[TableName]) -> set[TableName]:
         """Those of these tables that the target has."""

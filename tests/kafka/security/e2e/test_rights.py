@@ -10,7 +10,15 @@ import pytest
 from corral.client import Acl, Client, NoAuthError
 from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataRequestTopic
 from corral.kafka.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
-from corral.kafka.protocol.messages.data import FetchPartition, FetchRequest, FetchTopic
+from corral.kafka.protocol.messages.data import (
+    FetchPartition,
+    FetchRequest,
+    FetchTopic,
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    ListOffsetsTopic,
+    LogSummaryQuery,
+)
 from corral.kafka.protocol.messages.groups import FindCoordinatorRequest
 from corral.kafka.protocol.messages.security import (
     AclCreation,
@@ -321,6 +329,25 @@ async def test_share_group_needs_the_right_to_the_topic(tmp_path: Path) -> None:
             assert [each.error_code for each in accepted.responses[0].partitions] == [REFUSED]
             async with await connect(services, "127.0.0.3") as stranger:
                 assert (await Worker(stranger, "b", worker.topic_id).fetch(0)).error_code == 30
+
+
+async def test_only_brokers_get_the_summary_of_a_log(tmp_path: Path) -> None:
+    async with running_broker(tmp_path, authorizer_class_name=ACL_AUTHORIZER) as services:
+        await let_admin_in(services)
+        async with await connect(services, ADMIN) as admin, await connect(services, GUEST) as guest:
+            await admin.create_topic("a")
+            await admin.ask(CreateAclsRequest(creations=[entry("a", Operation.DESCRIBE)]), 2)
+
+            async def ask(connection: KafkaConnection, query: LogSummaryQuery | None) -> tuple[int, bool]:
+                wanted = ListOffsetsPartition(partition_index=0, timestamp=-2, summary=query)
+                request = ListOffsetsRequest(replica_id=-2, topics=[ListOffsetsTopic(name="a", partitions=[wanted])])
+                result = (await connection.ask(request, 6)).topics[0].partitions[0]
+                return result.error_code, result.summary is not None
+
+            query = LogSummaryQuery(broker_id=2)
+            assert await ask(admin, query) == (0, True)
+            assert await ask(guest, None) == (0, False)
+            assert await ask(guest, query) == (31, False)
 
 
 async def test_brokers_need_only_the_right_of_brokers(tmp_path: Path) -> None:

@@ -372,8 +372,14 @@ def _find_offsets(metadata: MetadataCache, authorizer: Authorizer, request: Requ
     """Brokers need CLUSTER_ACTION, and consumers DESCRIBE on the topic."""
     name = "name" if isinstance(request.message, data.ListOffsetsRequest) else "topic"
     parts = ItemAcl("topics", Operation.DESCRIBE, TOPIC, "topics", name)
-    is_broker = authorizer.allows(request, Operation.CLUSTER_ACTION, CLUSTER)
-    return is_broker or _admit_items(metadata, authorizer, request, parts)
+    if authorizer.allows(request, Operation.CLUSTER_ACTION, CLUSTER):
+        return True
+    # A leader believes that the follower which such a query names has seen the summary of its log.
+    if isinstance(request.message, data.ListOffsetsRequest) and any(
+        each.summary is not None for topic in request.message.topics for each in topic.partitions
+    ):
+        return _demand(authorizer, request, Operation.CLUSTER_ACTION) or _refuse(request, ERRORS[CLUSTER])
+    return _admit_items(metadata, authorizer, request, parts)
 
 
 def _write_markers(_: MetadataCache, authorizer: Authorizer, request: Request) -> bool:

@@ -311,8 +311,10 @@ class PartitionLog:
             if self.gap_offset is not None:
                 log.error("%s leads without some records from offset %d on", self.directory, self.gap_offset)
                 segments = self._segments.from_offset(self.gap_offset)
-                first = min(self.gap_offset, (self.accepted_gap or (LONG_MAX,))[0])
-                self.manifest.allow(self.manifest.content._replace(accepted_gap=(first, self.end_offset)))
+                first, after = self.accepted_gap or (LONG_MAX, 0)
+                after = max(after, KnownDamage.read(self.directory).gap_end)
+                gap = min(first, self.gap_offset), min(after, self.end_offset)
+                self.manifest.allow(self.manifest.content._replace(accepted_gap=gap))
                 self.allow_cut(self.gap_offset)
                 self.manifest.commit()
                 kept = set_damage_aside(segments, self._config.index_interval_bytes, self.filesystem)

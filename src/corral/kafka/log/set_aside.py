@@ -44,7 +44,7 @@ class Kind(StrEnum):
     DAMAGED = "damaged"
     """They followed damage."""
     COMMITTED = "committed"
-    """The cut began below the high watermark."""
+    """The cut began below the high watermark, or a repair has cut records that the leader has lost."""
 
 
 ENDINGS: Final = tuple(f".{kind}" for kind in Kind)

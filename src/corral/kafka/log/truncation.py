@@ -20,10 +20,10 @@ from corral.kafka.log.segments import find_cut
 from corral.kafka.log.set_aside import Kind, copy_durably, unused_name
 from corral.kafka.log.space import check_room
 from corral.system.disk.filesystem import remove_if_present
-from corral.system.errors import StorageError, as_storage_error, is_disk_full
+from corral.system.errors import DiskError, StorageError, as_storage_error, is_disk_full
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
     from pathlib import Path
 
     from corral.kafka.log.partition_log import PartitionLog
@@ -51,8 +51,15 @@ class Truncation:
         producers: Producers | None = None,
         *,
         is_recopy: bool = False,
+        lost: Sequence[range] = (),
     ) -> None:
-        """``is_recopy``: all segments are set aside, and the log begins again at ``offset``."""
+        """``is_recopy``: all segments are set aside, and the log begins again at ``offset``.
+
+        ``lost`` has offsets that the leader may lack. Segments with such records are set aside as committed.
+        """
+        self._lost = lost
+        self._only_copies: dict[Path, range] = {}
+        """The files of those segments, and the offsets."""
         self._log = log
         self._is_recopy = is_recopy
         self._offset = self._first_cut = offset
@@ -118,6 +125,20 @@ class Truncation:
             self._kind = Kind.DAMAGED
         elif offset < log.end_offset and self._first_cut < log.high_watermark:
             self._kind = Kind.COMMITTED
+        if self._lost:
+            self._find_only_copies()
+
+    def _find_only_copies(self) -> None:
+        log = self._log
+        start, segments = max(self._first_cut, log.start_offset), log.segments
+        for segment, end in zip(segments, [*(each.base_offset for each in segments[1:]), log.end_offset], strict=True):
+            parts = (range(max(each.start, start, segment.base_offset), min(each.stop, end)) for each in self._lost)
+            if found := [each for each in parts if each and _has_records(segment, each, end)]:
+                offsets = range(min(each.start for each in found), max(each.stop for each in found))
+                self._only_copies[segment.path(LOG)] = offsets
+
+    def _kind_of(self, path: Path) -> Kind:
+        return Kind.COMMITTED if path in self._only_copies else self._kind
 
     def _save(self) -> None:
         """Runs in a thread."""
@@ -129,7 +150,7 @@ class Truncation:
             if self._divided is not None:
                 source, start, end = self._divided
                 check_room(self._directory, end - start, filesystem)
-                path = unused_name(self._directory / file_name(self._first_cut, LOG), self._kind)
+                path = unused_name(self._directory / file_name(self._first_cut, LOG), self._kind_of(source))
                 file = OpenFile(filesystem, source)
                 copy_durably(file, start, end, path, filesystem, lambda: self._is_cancelled)
                 if path.exists():
@@ -169,7 +190,7 @@ class Truncation:
             log.manifest.commit()
             # The last one first: after a crash in between, no record may follow a gap.
             for segment in reversed(self._whole):
-                path = unused_name(segment.path(LOG), self._kind)
+                path = unused_name(segment.path(LOG), self._kind_of(segment.path(LOG)))
                 self._context.filesystem.rename(segment.path(LOG), path)
                 self._kept[path] = segment.size
             if self._kept:
@@ -203,10 +224,22 @@ class Truncation:
             shlex.quote(files[0]),
             f", and add the {len(files) - 1} later files" if len(files) > 1 else "",
         )
+        if offsets := self._only_copies.values():
+            logger.error(
+                "%s: the leader has lost records between offsets %d and %d that this replica had. The only copy may be "
+                "in %s",
+                *(self._directory.name, min(each[0] for each in offsets), max(each[-1] for each in offsets)),
+                ", ".join(map(str, sorted(self._kept_as(Kind.COMMITTED)))),
+            )
+
+    def _kept_as(self, kind: Kind) -> dict[Path, int]:
+        return {path: size for path, size in self._kept.items() if path.suffix == f".{kind}"}
 
     def _account(self) -> None:
         """Runs in a thread."""
-        self._context.set_aside.add(self._kind, self._kept)
+        for kind in Kind:
+            if sizes := self._kept_as(kind):
+                self._context.set_aside.add(kind, sizes)
         try:
             self._context.set_aside.evict(self._directory.parent, self._context.filesystem)
         except OSError as error:
@@ -235,3 +268,14 @@ class Truncation:
     def _end(self, problem: str | None) -> None:
         if not self._is_cancelled:
             self._done(problem)
+
+
+def _has_records(segment: Segment, offsets: range, end: int) -> bool:
+    """Whether a segment that ends at ``end`` has some offsets, or is too damaged to tell. Raises DiskError, OSError."""
+    try:
+        found = segment.find(offsets.start) if segment.size else None
+    except DiskError:
+        raise
+    except StorageError:
+        return True
+    return found is not None and not offsets.stop <= found[1] < end

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from corral.kafka.client.links import Link, Links
     from corral.kafka.log.partition_log import PartitionLog
     from corral.kafka.log.producer_state.producers import Producers
+    from corral.kafka.protocol.messages.data import LogSummary
     from corral.kafka.protocol.partitions import PartitionKey
     from corral.kafka.replication.fetch_messages import FetchedRecords, FetchResult
     from corral.kafka.replication.partition import Partition
@@ -209,7 +210,10 @@ class Fetcher:
                 self._hold(partition, _HOLD_MAX_MS, is_urgent=False)
 
         self._leave_out(key)
-        truncation = Truncation(partition_log, offset, reason, done, producers, is_recopy=is_recopy)
+        is_repair = is_recopy or offset == partition_log.gap_offset
+        source = recopies.sources.get(partition) if recopies is not None and is_repair else None
+        lost = [] if source is None else _lost_by_leader(partition_log, source)
+        truncation = Truncation(partition_log, offset, reason, done, producers, is_recopy=is_recopy, lost=lost)
         self._paused[key] = partition, truncation
         truncation.start()
 
@@ -499,6 +503,15 @@ def _common_end(partition_log: PartitionLog, epoch: int, end_offset: int) -> int
     if own_end < 0:
         own_end = partition_log.high_watermark
     return min(own_end, end_offset, partition_log.end_offset)
+
+
+def _lost_by_leader(partition_log: PartitionLog, leader: LogSummary) -> list[range]:
+    """The offsets that a follower will not get back: the leader's lost head, its gaps, and a committed end."""
+    lost = [range(leader.lost_head_end), range(leader.gap_offset, leader.gap_end)]
+    if leader.common_epoch_end >= 0:
+        end = _common_end(partition_log, leader.common_epoch, leader.common_epoch_end)
+        lost.append(range(max(end, leader.first_offset), partition_log.high_watermark))
+    return [each for each in lost if each]
 
 
 class Fetchers:

@@ -11,6 +11,7 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.replication.log_summaries import has_offset
 from corral.system.backoff import Backoff
 from corral.system.errors import StorageError
@@ -39,9 +40,12 @@ class IncompleteLeaders:
         self._metadata = metadata
         self._withdraw = withdraw
         self._tasks: dict[Partition, asyncio.Task[None]] = {}
+        self._stuck: set[Partition] = set()
+        """Those that cannot hand over, and have said so in this leader epoch."""
 
     def leadership_changed(self, partition: Partition) -> None:
         """A partition has another leader or epoch, or is gone from this broker."""
+        self._stuck.discard(partition)
         if (task := self._tasks.pop(partition, None)) is not None:
             task.cancel()
         if not (partition.log.lost_head_end or partition.log.accepted_gap):
@@ -66,6 +70,16 @@ class IncompleteLeaders:
         found = await asyncio.gather(*(self._summaries.ask(broker, partition) for broker in brokers))
         return {broker: each for broker, each in zip(brokers, found, strict=True) if each is not None}
 
+    async def _hand_over(self, partition: Partition, broker: int, offset: int) -> None:
+        if await self._withdraw(partition, broker) == ErrorCode.UNSUPPORTED_VERSION and partition not in self._stuck:
+            self._stuck.add(partition)
+            log.warning(
+                "%r lacks records from offset %d on, so consumers do not get them. Broker %d has them, but the "
+                "controller is Apache's broker or an older version of Corral, and does not hand the partition over. "
+                "Restart this broker, or reassign the partition with broker %d first and elect the preferred leader",
+                *(partition, offset, broker, broker),
+            )
+
     async def _find_gap(self, partition: Partition, others: list[int]) -> None:
         backoff = Backoff(_RETRY_FIRST_S, _RETRY_MAX_S)
         while (gap := partition.log.accepted_gap) is not None:
@@ -74,7 +88,7 @@ class IncompleteLeaders:
             found = await self._ask(partition, in_sync)
             better = next((broker for broker, each in found.items() if has_offset(each, gap[0])), None)
             if better is not None:
-                await self._withdraw(partition, better)
+                await self._hand_over(partition, better, gap[0])
             elif len(found) == len(others):
                 return
             await asyncio.sleep(backoff.next())
@@ -89,7 +103,7 @@ class IncompleteLeaders:
             if end <= partition_log.copied_end or (len(firsts) == len(others) and not better):
                 _accept(partition)
             elif better and better[0][1] in partition.isr:
-                await self._withdraw(partition, better[0][1])
+                await self._hand_over(partition, better[0][1], better[0][0])
             elif not better and len(firsts) == len(running) and not partition.gives_up_head:
                 absent = ", ".join(str(broker) for broker in others if broker not in running)
                 log.warning("%r leads without the records before %d. Broker %s may have them", partition, end, absent)

@@ -9,6 +9,7 @@ import asyncio
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final
+from weakref import WeakSet
 
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import (
@@ -49,6 +50,7 @@ def summarize(partition: Partition, query: LogSummaryQuery) -> LogSummary:
     gap = log.accepted_gap or (-1, -1)
     if log.gap_offset is not None and not 0 <= gap[0] < log.gap_offset:
         gap = log.gap_offset, log.end_offset
+    common_epoch, common_epoch_end = log.leader_epochs.end_of(query.last_epoch)
     return LogSummary(
         first_offset=max(log.start_offset, _first_batch(log) if query.wants_first_batch else log.first_stored_offset),
         lost_head_end=log.lost_head_end,
@@ -57,6 +59,8 @@ def summarize(partition: Partition, query: LogSummaryQuery) -> LogSummary:
         removal_id=content.removal_id,
         gap_offset=gap[0],
         gap_end=gap[1],
+        common_epoch=common_epoch,
+        common_epoch_end=common_epoch_end,
         epochs=[epoch for epoch, _ in entries],
         epoch_start_offsets=[offset for _, offset in entries],
     )
@@ -82,6 +86,8 @@ class LogSummaries:
     """Asks other brokers, for many partitions in one request."""
 
     def __init__(self, links: Links, broker_id: int) -> None:
+        self.repairing: WeakSet[Partition] = WeakSet()
+        """Followers that also ask where their last epoch ends, to learn which records they will not get back."""
         self._links = links
         self._broker_id = broker_id
         self._own_links: dict[int, Link] = {}
@@ -114,11 +120,17 @@ class LogSummaries:
         sent = {}
         for key in list(islice(waiting, _PARTITIONS_MAX)):
             partition, sent[key] = waiting.pop(key)
+            latest = partition.log.leader_epochs.latest if partition in self.repairing else None
+            query = LogSummaryQuery(
+                broker_id=self._broker_id,
+                wants_first_batch=bool(partition.log.lost_head_end),
+                last_epoch=-1 if latest is None else latest,
+            )
             wanted = ListOffsetsPartition(
                 partition_index=partition.index,
                 current_leader_epoch=partition.leader_epoch,
                 timestamp=EARLIEST,
-                summary=LogSummaryQuery(broker_id=self._broker_id, wants_first_batch=bool(partition.log.lost_head_end)),
+                summary=query,
             )
             topics.setdefault(partition.topic, ListOffsetsTopic(name=partition.topic)).partitions.append(wanted)
         if broker_id not in self._own_links:

@@ -68,6 +68,8 @@ class Recopies:
     ) -> None:
         self.count = 0
         """How many logs were set aside since the start."""
+        self.sources: WeakKeyDictionary[Partition, LogSummary] = WeakKeyDictionary()
+        """The leader's log at the last check of each follower that needs a repair."""
         self._broker_id = broker_id
         self._logs = logs
         self._metadata = metadata
@@ -102,6 +104,10 @@ class Recopies:
     async def check(self, partition: Partition) -> str | None:
         """Wait until a follower can go on. Returns None, or the reason why it has to set its whole log aside."""
         partition_log, backoff = partition.log, Backoff(_RETRY_FIRST_S, _RETRY_MAX_S)
+        repairing = self._summaries.repairing
+        repairing.discard(partition)
+        if partition_log.lost_head_end or partition_log.gap_offset is not None:
+            repairing.add(partition)
         while True:
             leader = await self._summaries.ask(partition.leader, partition)
             gap = partition_log.accepted_gap if partition_log.gap_offset is None else None
@@ -120,7 +126,13 @@ class Recopies:
                 reason = _why_recopy(partition_log, leader)
                 cut = partition_log.size if reason else _bytes_after_gap(partition_log)
                 is_repair = reason is not None or partition_log.gap_offset is not None
-                lacking = self._lacking_bytes(partition, leader.size, cut) if is_repair else 0
+                lacking = 0
+                if is_repair and partition not in repairing:
+                    repairing.add(partition)
+                    continue
+                if is_repair:
+                    self.sources[partition] = leader
+                    lacking = self._lacking_bytes(partition, leader.size, cut)
                 if reason is None and not lacking:
                     await self._continue(partition, leader)
                     return None

@@ -15,6 +15,7 @@ from corral.kafka.client.errors import BrokerError, UnsupportedError
 from corral.kafka.client.properties import ClientProperties
 from corral.kafka.controller import isr_changes
 from corral.kafka.log.dirs.manager import LogManager
+from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.topics import (
     CreatableReplicaAssignment,
@@ -35,6 +36,7 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.virtual_time, pytest.mark.slow]
 
 COMPACTED = {"cleanup.policy": "compact", "delete.retention.ms": "1000", "min.cleanable.dirty.ratio": "0.01"}
+UNCLEAN = {"min.insync.replicas": "1", "unclean.leader.election.enable": "true"}
 
 
 class Topic:
@@ -75,6 +77,21 @@ class Topic:
     def records(self, broker_id):
         batches = (batch for _, path in segments(self.directory(broker_id)) for batch in read_batches(path))
         return [(each.key, each.value) for batch in batches for each in read_records(batch.data)]
+
+    def set_aside(self, kind):
+        """The offsets in the files of one kind, on all brokers."""
+        paths = self.cluster.directory.glob(f"*/t-0/*.{kind}")
+        return sorted(batch.offset for path in paths for batch in read_batches(path))
+
+    async def lead_alone(self, broker_id, removed) -> None:
+        """Stop all brokers, remove the segments in ``removed``, and let one lead. Broker 2 has no replica."""
+        for each in sorted(self.cluster.brokers):
+            await self.cluster.stop(each)
+        for each, offset in removed.items():
+            self.remove(each, offset)
+        for each in (2, broker_id):
+            await self.cluster.start(each)
+        await until(lambda: self.leader)
 
     def values(self, broker_id):
         return {key: value for key, value in dict(self.records(broker_id)).items() if value is not None}
@@ -161,7 +178,7 @@ async def test_a_leader_without_its_head_hands_over_once_another_has_its_end(tmp
 
 @pytest.mark.parametrize("offset", [0, 4])
 async def test_an_accepted_loss_ends_when_the_whole_replica_returns(tmp_path, offset):
-    async with topic_of(tmp_path, {"min.insync.replicas": "1", "unclean.leader.election.enable": "true"}) as topic:
+    async with topic_of(tmp_path, UNCLEAN) as topic:
         whole = topic.records(1)
         for broker_id in (1, 2, 3):
             await topic.cluster.stop(broker_id)
@@ -189,6 +206,72 @@ async def test_a_gap_that_all_replicas_have_starts_no_loop(tmp_path):
         epoch = topic.leader.leader_epoch
         await asyncio.sleep(10)
         assert (topic.leader.leader_epoch, [len(topic.records(each)) for each in (1, 2, 3)]) == (epoch, [8, 8, 8])
+        assert not topic.set_aside("committed")
+
+
+@pytest.mark.parametrize(
+    ("on_leader", "on_follower"), [(6, 2), (6, 0), (8, 2), (8, 0)], ids=["gaps", "gap-head", "end-gap", "end-head"]
+)
+async def test_a_repair_keeps_what_the_leader_has_lost_as_committed(tmp_path, caplog, on_leader, on_follower):
+    async with topic_of(tmp_path, UNCLEAN, replicas=(3, 1)) as topic:
+        await topic.lead_alone(3, {3: on_leader, 1: on_follower})
+        await topic.cluster.start(1)
+        await topic.is_whole()
+        assert topic.set_aside("committed") == [on_leader, on_leader + 1]
+        assert topic.replica(1).log.context.set_aside.sizes(tmp_path / "logs-1")["committed"] == 140
+        (error,) = (each for each in caplog.records if "the leader has lost" in each.message)
+        assert error.levelname == "ERROR"
+        assert f"offsets {on_leader} and {on_leader + 1} " in error.message
+        assert error.message.endswith(f"{on_leader}.log.committed")
+
+
+async def test_a_missed_removal_keeps_what_the_leader_has_lost_as_committed(tmp_path):
+    async with topic_of(tmp_path, {**COMPACTED, **UNCLEAN}, (3, 1), log_cleaner_replica_wait_max_ms=1000) as topic:
+        await topic.cluster.stop(1)
+        await topic.write((b"0", None))
+        await topic.compact()
+        lost = segments(topic.directory(3))[2][0]
+        await topic.lead_alone(3, {3: lost})
+        await topic.cluster.start(1)
+        await topic.is_whole()
+        assert (topic.recopies(1), topic.set_aside("committed")) == (1, [lost, lost + 1])
+
+
+async def test_a_leader_with_the_earlier_gap_ends_with_all_records(tmp_path):
+    async with topic_of(tmp_path, UNCLEAN, replicas=(3, 1)) as topic:
+        whole = topic.records(3)
+        await topic.lead_alone(3, {3: 2, 1: 6})
+        await topic.cluster.start(1)
+        await until(lambda: topic.records(1) == topic.records(3) == whole)
+        assert not topic.set_aside("committed")
+
+
+@pytest.mark.parametrize("offset", [0, 4])
+async def test_a_leader_that_cannot_hand_over_says_what_helps(tmp_path, monkeypatch, caplog, offset):
+    monkeypatch.setattr(isr_changes, "_withdraw", lambda *_: ErrorCode.UNSUPPORTED_VERSION)
+    async with topic_of(tmp_path, UNCLEAN, replicas=(3, 1)) as topic:
+        whole = topic.records(3)
+        await topic.lead_alone(3, {3: offset})
+        await topic.cluster.start(1)
+        await topic.is_whole()
+        await asyncio.sleep(5)
+        assert caplog.text.count(f"from offset {offset} on, so consumers do not get them. Broker 1 has them") == 1
+        await topic.cluster.stop(3)
+        await topic.cluster.start(3)
+        await until(lambda: topic.records(1) == topic.records(3) == whole)
+
+
+async def test_a_copy_that_never_ends_is_reported(tmp_path, monkeypatch, caplog):
+    async with topic_of(tmp_path, COMPACTED, log_cleaner_replica_wait_max_ms=5000) as topic:
+        await topic.cluster.stop(1)
+        await topic.write((b"0", None))
+        monkeypatch.setattr(PartitionLog, "is_disk_full", property(lambda log: log.directory == topic.directory(1)))
+        await topic.cluster.start(1)
+        await topic.compact(3)
+        assert "keeps all tombstones" not in caplog.text
+        await topic.compact()
+        assert "keeps all tombstones and transaction markers: broker 1 " in caplog.text
+        assert (b"0", None) in topic.records(3)
 
 
 @pytest.mark.parametrize("replicas", [(3, 1, 2), (3,)], ids=str)

@@ -40,14 +40,17 @@ class KnownDamage(NamedTuple):
     """The replica has led with the gaps before this offset."""
     is_suspect: bool = False
     """Whether the running broker has met damage. The next start verifies the whole log."""
+    gap_end: int = NO_OFFSET
+    """No gap from ``gap_offset`` on reaches this offset."""
 
     @classmethod
     def read(cls, directory: Path) -> KnownDamage:
         """Raises OSError."""
         try:
             fields = json.loads((directory / FILE).read_bytes())
-            gap = fields["gap_offset"]
-            return cls(None if gap is None else int(gap), int(fields["accepted_end"]), bool(fields["is_suspect"]))
+            gap = None if fields["gap_offset"] is None else int(fields["gap_offset"])
+            gap_end = int(fields.get("gap_end", NO_OFFSET))
+            return cls(gap, int(fields["accepted_end"]), bool(fields["is_suspect"]), gap_end)
         except FileNotFoundError:
             return cls()
         except (ValueError, LookupError, TypeError):

@@ -319,13 +319,17 @@ class _Loading:
         offsets += differences.gap_offsets(found, last_stop.start_offset)
         self._has_lost_records |= bool(offsets)
         first = min((each for each in (*offsets, known.gap_offset) if each is not None and each < end), default=None)
+        now_known = gaps.KnownDamage(first, known.accepted_end)
         if first is not None:
+            ends = [after for _, after in (*found, *differences.ranges)]
+            ends += [] if known.gap_offset is None else [known.gap_end]
+            now_known = now_known._replace(gap_end=max(ends))
             log.error(
                 "%s: records are missing or damaged at offset %d. If another replica leads, the log is fetched again "
                 "from there",
                 *(self._directory, first),
             )
-        if (now_known := gaps.KnownDamage(first, known.accepted_end)) != known:
+        if now_known != known:
             now_known.save(self._directory, self._filesystem)
         return first
 

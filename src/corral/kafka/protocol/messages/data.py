@@ -190,6 +190,8 @@ class LogSummaryQuery(Struct):
 
     broker_id: int = int32()
     wants_first_batch: bool = boolean()
+    last_epoch: int = int32(default=-1, tag=0, tagged="6+")
+    """Set by a follower that is about to repair its log."""
 
 
 class LogSummary(Struct):
@@ -202,6 +204,9 @@ class LogSummary(Struct):
     removal_id: int = int64()
     gap_offset: int = int64(default=-1)
     gap_end: int = int64(default=-1)
+    common_epoch: int = int32(default=-1, tag=0, tagged="6+")
+    common_epoch_end: int = int64(default=-1, tag=1, tagged="6+")
+    """With ``common_epoch``, what OffsetForLeaderEpoch returns for the query's ``last_epoch``."""
     epochs: list[int] = array(int32)
     epoch_start_offsets: list[int] = array(int64)
 

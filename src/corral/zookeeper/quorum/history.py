@@ -29,7 +29,7 @@ from corral.zookeeper.quorum.election.vote import Standing
 from corral.zookeeper.quorum.ensemble import Ensemble, parse_ensemble
 from corral.zookeeper.quorum.integrity import Integrity
 from corral.zookeeper.quorum.proof import Fingerprint
-from corral.zookeeper.storage.epochs import read_epoch, read_lineage, read_standalone_epoch, write_lineage
+from corral.zookeeper.storage.epochs import EPOCH_JUMP, read_epoch, read_lineage, read_standalone_epoch, write_lineage
 from corral.zookeeper.storage.errors import LogGapError
 from corral.zookeeper.storage.files import (
     ACCEPTED_EPOCH,
@@ -104,7 +104,9 @@ class History:
     def open(self, loop: asyncio.AbstractEventLoop, is_only_voter: Callable[[], bool]) -> None:
         """Open the database, and find out whether it is complete. Raises StorageError."""
         self.lineage = read_lineage(self.database.snapshot_directory)
-        self.database.open(loop, lambda read: self.integrity.recover(read, self.lineage, is_only_voter))
+        self.database.open(
+            loop, lambda read: self.integrity.recover(read, self.lineage, is_only_voter), keeps_orphans=True
+        )
         self.database.txn_log.grown = self.integrity.record.note_log
 
     def __repr__(self) -> str:
@@ -174,6 +176,16 @@ class History:
         if epoch == read_standalone_epoch(self.database.snapshot_directory):
             return self.lineage.without_jump(max(self.last_zxid, epoch << 32))
         return epoch, self.last_zxid
+
+    def has_jumped_over(self, epoch: int) -> bool:
+        """Whether only a restore or a standalone start has put this member ahead of ``epoch``, and no leader."""
+        current = self.current_epoch
+        if not epoch < current == self.accepted_epoch:
+            return False
+        if current == read_standalone_epoch(self.database.snapshot_directory):
+            # The promise before the jump still holds.
+            return epoch >= current - EPOCH_JUMP
+        return self.lineage.is_backup(self.last_zxid)
 
     def _read_epoch(self, path: Path) -> int:
         epoch = read_epoch(path)
@@ -336,6 +348,7 @@ class History:
             self.database.log_directory,
             self.owner_rules,
             digests=config.storage.digest_enabled,
+            keeps_orphans=True,
             filesystem=self.filesystem,
         )
         if not zxid & _COUNTER and recovered.tree.last_zxid < zxid:

@@ -50,6 +50,7 @@ from corral.zookeeper.quorum.packets import (
 )
 from corral.zookeeper.quorum.proof import decode_common
 from corral.zookeeper.quorum.snapshot_stream import SnapshotStream
+from corral.zookeeper.storage.lineage import Lineage
 from corral.zookeeper.storage.snapshot import SnapshotError
 from corral.zookeeper.storage.txnlog import entry_age_ms, is_whole
 from corral.zookeeper.storage.txnlog.format import SMALLEST_ENTRY
@@ -229,24 +230,40 @@ class Learning:
         lineage = decode_leader_info(packet.data)
         self._leader_proves = asks_for_proof(packet.data)
         divergence = Divergence(history, lineage)
+        # Apache's leader knows no request for its tree, but sends it to a member that claims to be empty. That claim
+        # would hide a better history from a leader that needs this member.
+        may_claim_empty = lineage is None and self._elector.election.has_joined
+        undoes_jump = may_claim_empty and history.has_jumped_over(epoch)
+        # Apache's leader removes orphans without a transaction, so only its tree shows whether it still has them.
+        claims_empty = undoes_jump or (may_claim_empty and bool(history.tree.orphan_owners()))
+        if undoes_jump:
+            divergence.refute()
         # Corral's leader answers a member of a later epoch only after a quorum has confirmed that it still leads. That
         # quorum has forgotten the later epoch.
-        is_overruled = lineage is not None and epoch < history.current_epoch
+        is_overruled = undoes_jump or (lineage is not None and epoch < history.current_epoch)
         if is_overruled or divergence.has_forked or not counts:
             history.integrity.mark_incomplete()
+        remedy = ""
         if is_overruled:
             accepted = history.promise(epoch).epoch
         elif epoch < history.current_epoch:
+            remedy = (
+                ". If that leader has the right data, stop this server, move its version-2 directories away, and start"
+                " it again"
+            )
             # This leader will lead for long, and refuse again. Do not ask it at once.
             await asyncio.sleep(self.config.tick_time_ms / 1000)
         if epoch < accepted:
             raise LeaderLostError(
                 f"its epoch is {epoch}, but this server has promised {accepted} and has data of {history.current_epoch}"
+                f"{remedy}"
             )
         needs_tree = lineage is not None and history.integrity.standing is Standing.INCOMPLETE and history.last_zxid > 0
         own = (history.current_epoch, history.last_zxid)
         own_epoch, own_zxid = min(own, self._rank) if needs_tree else own
         told = own_epoch if epoch > accepted else -1
+        if claims_empty:
+            told, own_zxid = -1, 0
         # Without the file, only the last zxid shows the epoch, and the leader may truncate that.
         if epoch > accepted or not history.epoch_file.exists():
             history.promise(epoch)
@@ -258,9 +275,12 @@ class Learning:
         if self._leader_proves:
             data += (await divergence.claim()).encode()
         stream.write(pack(PacketType.ACK_EPOCH, own_zxid, data))
-        base = await self._take_base(await stream.read(), divergence)
-        if lineage is not None:
-            history.adopt(lineage)
+        first = await stream.read()
+        if claims_empty and first.type != PacketType.SNAP:
+            raise JuteError(f"the leader has sent {first!r} instead of its tree")
+        base = await self._take_base(first, divergence)
+        if lineage is not None or undoes_jump:
+            history.adopt(lineage or Lineage())
         return await self._take_history(base)
 
     async def _take_base(self, packet: Packet, divergence: Divergence) -> HistoryOnDisk:

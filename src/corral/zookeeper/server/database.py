@@ -100,9 +100,15 @@ class Database:
 
     # Opening
 
-    def open(self, loop: asyncio.AbstractEventLoop, guard: RecoveryGuard = lambda read: read()) -> None:
+    def open(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        guard: RecoveryGuard = lambda read: read(),
+        *,
+        keeps_orphans: bool = False,
+    ) -> None:
         """Recover the data, or begin a new database. Raises StorageError; call :meth:`close` then, too."""
-        recovered = self._recover(guard)
+        recovered = self._recover(guard, keeps_orphans=keeps_orphans)
         tree = self.tree = recovered.tree
         tree.keeps_digest = False
         log.info(
@@ -111,7 +117,9 @@ class Database:
             recovered.snapshot.path.name if recovered.snapshot else "no snapshot",
             recovered.transactions,
         )
-        if recovered.snapshot is None or (recovered.snapshot.zxid != tree.last_zxid and not recovered.is_fuzzy):
+        # Replayed onto a snapshot that still has an orphan, a new znode with its path would be lost.
+        is_outdated = recovered.snapshot is None or recovered.snapshot.zxid != tree.last_zxid
+        if (is_outdated or recovered.has_dropped_orphans) and not recovered.is_fuzzy:
             self._write_first_snapshot(is_needed=recovered.snapshot is None)
         storage = self.config.storage
         self.txn_log = TxnLogWriter(
@@ -156,7 +164,7 @@ class Database:
             self.nodes_per_piece,
         )
 
-    def _recover(self, guard: RecoveryGuard) -> Recovered:
+    def _recover(self, guard: RecoveryGuard, *, keeps_orphans: bool) -> Recovered:
         config = self.config
         self._make_directories()
         directories = [self.snapshot_directory]
@@ -176,6 +184,7 @@ class Database:
             rules,
             digests=config.storage.digest_enabled,
             trust_empty=config.storage.snapshot_trust_empty,
+            keeps_orphans=keeps_orphans,
             filesystem=self._filesystem,
         )
         recovered = guard(read)

@@ -51,6 +51,8 @@ class Recovered:
     """See :attr:`LogReplay.epoch_steps`."""
     is_fuzzy: bool = False
     """Whether the snapshot has parts of transactions that the logs lack."""
+    has_dropped_orphans: bool = False
+    """Whether ephemeral znodes without a session were removed. No file says so."""
 
     @property
     def is_new(self) -> bool:
@@ -65,9 +67,13 @@ def recover(
     *,
     digests: bool = True,
     trust_empty: bool = False,
+    keeps_orphans: bool = False,
     filesystem: FileSystem = REAL,
 ) -> Recovered:
     """Load the newest complete snapshot, apply the logs after it, and cut off a torn end of the newest log.
+
+    Ephemeral znodes without a session are removed, unless ``keeps_orphans``. A member of an ensemble must keep them:
+    its tree may change only by the leader's transactions.
 
     Raises StorageError, which names the file, in these cases:
 
@@ -121,9 +127,12 @@ def recover(
         mismatches += 1
         log.warning("the snapshot's znodes do not match its digest: they were damaged before it was written")
     is_fuzzy = digests and tree.last_zxid < trailer.end_zxid and trailer.confirms(tree) is False
-    _end_orphans(tree)
+    orphans = [] if keeps_orphans else tree.orphan_owners()
+    for session_id in orphans:
+        log.warning("ephemeral znodes of the closed session %s are removed", hex64(session_id))
+        tree.drop_ephemerals(session_id)
     load_ms, replay_ms = (loaded - started) * 1000, (time.perf_counter() - loaded) * 1000
-    return Recovered(tree, snapshot, count, mismatches, load_ms, replay_ms, replay.epoch_steps, is_fuzzy)
+    return Recovered(tree, snapshot, count, mismatches, load_ms, replay_ms, replay.epoch_steps, is_fuzzy, bool(orphans))
 
 
 def _with_all_of(
@@ -171,13 +180,6 @@ def _load_newest(
     return None, None, Trailer(), {}
 
 
-def _end_orphans(tree: DataTree) -> None:
-    """Remove ephemeral znodes whose session is not known: it was closed while the snapshot was written."""
-    for session_id in [session_id for session_id in tree.ephemerals if session_id not in tree.sessions]:
-        log.warning("ephemeral znodes of the closed session %s are removed", hex64(session_id))
-        tree.drop_ephemerals(session_id)
-
-
 def salvage(
     snapshot_directory: Path, log_directory: Path, owner_rules: OwnerRules, skips: Callable[[int, int], bool]
 ) -> DataTree:
@@ -190,7 +192,6 @@ def salvage(
         # Zxids do not show a gap between two epochs.
         tree, _ = _replay_readable(snapshot_directory, log_directory, owner_rules, skips, crosses_epochs=False)
     tree.rebuild_quotas()
-    _end_orphans(tree)
     return tree
 
 

@@ -253,6 +253,10 @@ class DataTree:
             self.special_owners[path] = owner
         return 0
 
+    def orphan_owners(self) -> list[int]:
+        """The sessions that are over but still own ephemeral znodes. Apache's servers can leave such znodes."""
+        return sorted(self.ephemerals.keys() - self.sessions.keys())
+
     def drop_ephemerals(self, session_id: int) -> None:
         """Remove the ephemeral znodes of a session without a transaction; their parents get the last zxid."""
         for path in list(self.ephemerals.get(session_id, ())):

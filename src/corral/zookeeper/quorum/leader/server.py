@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.jute.errors import ErrorCode
 from corral.jute.ops import CLOSE_SESSION, CREATE_SESSION, DELETE_CONTAINER, SYNC
-from corral.jute.primitives import JuteError
+from corral.jute.primitives import JuteError, hex64
 from corral.zookeeper.quorum.held_clients import MOVE_XID, Unanswered
 from corral.zookeeper.quorum.leader.group_commit import GroupCommit
 from corral.zookeeper.quorum.leader.learner_link import Learner
@@ -39,6 +39,8 @@ log = logging.getLogger(__name__)
 
 LAST_COUNTER: Final = 0xFFFFFFFF
 """The counter in the last zxid of an epoch."""
+_TTL_TOP_BYTES: Final = (-1, -128)
+"""How the owners of TTL znodes begin. A member that lacks the settings for them takes them for orphans."""
 
 
 class LeaderPipeline(WritePipeline):
@@ -138,6 +140,18 @@ class LeaderServer(TermServer):
         self.hand_over: Callable[[int], object]
         self._moves: dict[int, int] = {}
         """By session, the zxid of its latest move, until that is committed."""
+
+    def _start_timers(self) -> None:
+        super()._start_timers()
+        if self.tree.orphan_owners():
+            self._timers["orphans"] = self._loop.call_later(0, self._close_orphan_owners)
+
+    def _close_orphan_owners(self) -> None:
+        """Remove ephemeral znodes without a session by transactions, so that all members keep the same tree."""
+        for session_id in self.tree.orphan_owners():
+            if session_id >> 56 not in _TTL_TOP_BYTES and session_id not in self.leading.closing:
+                log.warning("ephemeral znodes of the closed session %s are removed", hex64(session_id))
+                self.leading.submit(None, session_id, 0, CLOSE_SESSION, b"", ())
 
     def _unanswered(self) -> Iterator[Unanswered]:
         return self.leading.unanswered()

@@ -37,8 +37,12 @@ def initialize_directories(
     *,
     force: bool,
     accepts_fuzzy: bool = False,
+    after_epoch: int = 0,
 ) -> None:
-    """Create the directories that a zoo.cfg names. ``force`` deletes existing data. Raises OpsError."""
+    """Create the directories that a zoo.cfg names. ``force`` deletes existing data. Raises OpsError.
+
+    ``after_epoch`` is an epoch that the old ensemble has reached. Empty disks do not show it.
+    """
     data_directory, log_directory = data_directories(configuration)
     # The file may be in a directory that is deleted below.
     tree = None if snapshot is None else _read_seed(reporter, snapshot, configuration, accepts_fuzzy=accepts_fuzzy)
@@ -66,8 +70,9 @@ def initialize_directories(
             (log_directory / INITIALIZE).touch()
         else:
             zxid = tree.last_zxid
-            write_seed(data_directory / VERSION_DIRECTORY, tree, reached)
+            write_seed(data_directory / VERSION_DIRECTORY, tree, max(reached, after_epoch))
             reporter.info(f"The data are those of zxid {zxid:#x}: {len(tree.nodes)} znodes.")
+            reporter.info(f"They continue in epoch {tree.last_zxid >> 32}.")
     except (OSError, StorageError) as error:
         raise OpsError(str(error)) from error
     if myid is None:

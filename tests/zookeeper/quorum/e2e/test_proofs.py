@@ -14,24 +14,29 @@ from corral.cli.main import corral
 from corral.jute.ops import OpCode
 from corral.jute.records import SetDataTxn
 from corral.ops.datadir.initialize import write_seed
+from corral.ops.datadir.survivor import prepare_survivor
 from corral.system.quorum_view import WITHDRAWN, Content
 from corral.testing import Server
 from corral.zookeeper.program import make_peer, make_program
 from corral.zookeeper.quorum.capabilities import Capability
 from corral.zookeeper.quorum.ensemble import Ensemble
+from corral.zookeeper.quorum.leader import term
+from corral.zookeeper.quorum.packets import decode_learner_info
 from corral.zookeeper.quorum.peer import Peer
 from corral.zookeeper.server.config import from_properties, load
 from corral.zookeeper.server.config.membership import ClientAddress
 from corral.zookeeper.storage.backup import read_backup
-from corral.zookeeper.storage.epochs import EPOCH_JUMP
-from corral.zookeeper.storage.files import list_snapshots
+from corral.zookeeper.storage.epochs import EPOCH_JUMP, reached_epoch
+from corral.zookeeper.storage.files import ALONE, list_snapshots
 from corral.zookeeper.storage.recovery import recover
 from corral.zookeeper.storage.set_aside import KEPT, Kind, list_set_aside
+from corral.zookeeper.storage.snapshot import SnapshotEncoder
+from corral.zookeeper.storage.snapshot_file import write_snapshot
 from corral.zookeeper.tree.acl import encode_acl
 from corral.zookeeper.tree.datatree import DataTree
 from tests.support.quorum.members import Members, client, fill, members
 from tests.support.waiting import until
-from tests.support.zookeeper.trees import ANN, EXTENDED, facts
+from tests.support.zookeeper.trees import ANN, EXTENDED, SESSION, Grower, facts
 
 pytestmark = pytest.mark.virtual_time
 
@@ -315,6 +320,126 @@ async def test_a_backup_on_one_member_does_not_undo_the_writes_of_the_others(tmp
         await them.start(1, 2, 3)
         assert b"/ensemble" in await proven(them)
     assert not any(set_aside(tmp_path, sid) for sid in (2, 3))
+
+
+def lead_as_apache(patch: pytest.MonkeyPatch) -> None:
+    """Leaders ignore Corral's extensions, leave orphans alone, and do not step down for a later promise."""
+    patch.setattr(term, "decode_learner_info", lambda data: decode_learner_info(data[:20]))
+    patch.setattr(term.Leader, "_check_promise", lambda *_: None)
+    patch.setattr(term.LeaderServer, "_close_orphan_owners", lambda _: None)
+
+
+@pytest.mark.parametrize("jump", ["backup", "standalone", "led"])
+async def test_a_member_whose_epoch_has_jumped_joins_a_leader_of_apache_or_names_the_remedy(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, jump: str
+) -> None:
+    lead_as_apache(monkeypatch)
+    database = tmp_path / "1" / "version-2"
+    async with members(tmp_path) as them:
+        await them.start(1, 2, 3)
+        await put(them.hosts(), "/app")
+        await them.trees()
+        await them.stop(1)
+        await put(them.hosts(3), "/later")
+        if jump == "backup":
+            tree = recover(database, database, EXTENDED).tree
+            shutil.rmtree(database)
+            database.mkdir()
+            write_seed(database, tree)
+        else:
+            with Server(data_dir=tmp_path / "1") as server:
+                await put(server.address, "/alone")
+        if jump == "led":
+            (database / ALONE).unlink()
+            await them.start(1)
+            await until(lambda: "move its version-2 directories away" in caplog.text)
+            await them.stop(1)
+            database.rename(tmp_path / "moved")
+        for _ in range(2):
+            await them.start(1)
+            await put(them.hosts(1), "/joined")
+            first, *others = await them.trees()
+            assert others == [first, first]
+            assert {b"/alone", b"/later"} & set(first) == {b"/later"}
+            assert them.peers[1].history.accepted_epoch == 1
+            await them.stop(1)
+    assert {"backup": b"/app", "standalone": b"/alone", "led": b""}[jump] in set_aside(tmp_path, 1)
+
+
+def write_orphan(directory: Path, sids: str, owner: int = SESSION) -> None:
+    """Give servers a snapshot with the znode /app/orphan, whose owner is no session."""
+    grower = Grower()
+    grower.create(b"/app")
+    grower.create(b"/app/orphan", ephemeral=True)
+    node = grower.tree.nodes[b"/app/orphan"]
+    node.body = node.body.replace(SESSION.to_bytes(8, "big"), owner.to_bytes(8, "big", signed=True))
+    for sid in sids:
+        (directory / sid / "version-2").mkdir(parents=True)
+        encoder = SnapshotEncoder(grower.tree, digests=False, last_zxid_section=False)
+        write_snapshot(directory / sid / "version-2", encoder)
+
+
+@pytest.mark.parametrize("leader_drops_it", [False, True])
+async def test_an_orphan_leaves_one_tree_after_a_rolling_migration(tmp_path: Path, leader_drops_it: bool) -> None:
+    write_orphan(tmp_path, "123")
+    async with members(tmp_path) as them:
+        with pytest.MonkeyPatch.context() as patch:
+            lead_as_apache(patch)
+            await them.start(1, 2, 3)
+            assert await them.leader() == 3
+            if leader_drops_it:
+                them.peers[3].history.tree.drop_ephemerals(SESSION)
+            for sid in (1, 2):
+                await put(them.hosts(3), f"/before-{sid}")
+                await them.trees()
+                await them.stop(sid)
+                await them.start(sid)
+                trees = await them.trees()
+            assert [b"/app/orphan" in each for each in trees] == [not leader_drops_it] * 3
+            if leader_drops_it:
+                encoder = SnapshotEncoder(them.peers[3].history.tree, digests=False, last_zxid_section=False)
+                write_snapshot(tmp_path / "3" / "version-2", encoder)
+        await them.stop(3)
+        await them.start(3)
+        assert b"/app/orphan" not in await proven(them)
+    assert repairs(tmp_path) == [0, 0, 0]
+
+
+async def test_a_leader_without_the_setting_for_ttl_znodes_does_not_take_them_for_orphans(tmp_path: Path) -> None:
+    write_orphan(tmp_path, "123", owner=-(1 << 56) + 100_000)
+    async with members(tmp_path) as them:
+        await them.start(1, 2, 3)
+        assert b"/app/orphan" in await proven(them)
+
+
+async def test_a_znode_in_the_place_of_an_orphan_survives_a_restart_of_a_standalone_server(tmp_path: Path) -> None:
+    write_orphan(tmp_path, "1")
+    with Server(data_dir=tmp_path / "1") as server:
+        async with client(server.address) as zk:
+            await zk.create("/app/orphan", b"new")
+    database = tmp_path / "1" / "version-2"
+    assert recover(database, database, EXTENDED).tree.nodes[b"/app/orphan"].data == b"new"
+
+
+async def test_a_restore_onto_empty_disks_wins_against_a_survivor_whose_epoch_is_given(tmp_path: Path) -> None:
+    async with members(tmp_path) as them:
+        await leave_1_behind(them)
+        await them.start(1)
+        await them.stop(1)
+        backup = shutil.copy(list_snapshots(tmp_path / "1" / "version-2")[-1].path, tmp_path)
+        survivor = tmp_path / "3" / "version-2"
+        prepare_survivor(survivor, survivor)
+        reached = reached_epoch(survivor, survivor)
+        command = ["initialize", str(tmp_path / "zoo.cfg"), "--after-epoch", str(reached)]
+        for sid in "12":
+            shutil.rmtree(tmp_path / sid)
+            (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path / sid}\n")
+            assert "needs --snapshot" in CliRunner().invoke(corral, command).output
+            result = CliRunner().invoke(corral, [*command, "--snapshot", str(backup)])
+            assert f"in epoch {2 * EPOCH_JUMP + 1}" in result.output
+        await them.start(1, 2, 3)
+        assert {b"/app", b"/ensemble"} & await proven(them) == {b"/app"}
+        assert them.peers[1].history.current_epoch > reached + EPOCH_JUMP // 2
 
 
 @pytest.mark.parametrize("reconfigures", ["false", "true"])

@@ -12,6 +12,7 @@ from corral.ops.datadir.initialize import write_seed
 from corral.ops.datadir.survivor import prepare_survivor
 from corral.simulation.world.disk import Damage, Fate
 from corral.simulation.world.faults import LONGEST_S
+from corral.simulation.zookeeper.disk_history import History
 from corral.zookeeper.quorum.ensemble import Ensemble
 from corral.zookeeper.storage.epochs import reached_epoch
 from corral.zookeeper.storage.files import (
@@ -42,7 +43,10 @@ CORRUPTED: Final = QUOTA
 """The znode whose ACL is corrupted. No client uses it, and no digest covers it."""
 _MEAN_PAUSE_S: Final = 2.0
 _DETOUR_MAX_S: Final = 3.0
+_MISTAKE_S: Final = 2.5
+"""Longer than the shortest session timeout."""
 _LAG_MAX_S: Final = 0.5
+_COUNTER: Final = 0xFFFFFFFF
 _CHECKED_FILES: Final = ("log.", "snapshot.", ACCEPTED_EPOCH, CURRENT_EPOCH, LINEAGE)
 
 
@@ -74,6 +78,8 @@ class Interventions:
         self._ensemble = members[0].ensemble
         self._is_over = False
         self._alone: Member | None = None
+        self._before_mistake = (0, 0)
+        """The epoch and the last zxid of the member that runs standalone by mistake."""
         self.has_corrupted = False
         self._steps: dict[str, Callable[[], bool]] = {
             "change a file": self._change_file,
@@ -84,6 +90,8 @@ class Interventions:
             "run standalone": self._run_standalone,
             "continue alone": self._continue_alone,
             "restore a backup": self._restore,
+            "run standalone by mistake": self._run_standalone_by_mistake,
+            "restore one member": self._restore_one,
         }
 
     @property
@@ -213,6 +221,8 @@ class Interventions:
     def _reunite(self, member: Member) -> None:
         self._tell(f"gives {member.host.name} its server lines back")
         member.kill()
+        if member.is_hidden:
+            self._judge_mistake(member)
         self._alone, member.is_standalone, member.ensemble = None, False, self._ensemble
         member.start()
 
@@ -226,11 +236,57 @@ class Interventions:
         for member in self._members:
             member.kill()
             if member is not forgotten:
-                reached = reached_epoch(member.snapshots, member.logs)
-                member.suffer(Fate.EMPTY)
-                member.snapshots.mkdir()
-                write_seed(member.snapshots, self._backups.load_latest(), reached)
+                self._seed(member)
         return True
+
+    def _seed(self, member: Member) -> None:
+        reached = reached_epoch(member.snapshots, member.logs)
+        member.suffer(Fate.EMPTY)
+        member.snapshots.mkdir()
+        write_seed(member.snapshots, self._backups.load_latest(), reached)
+
+    # Mistakes on one member, which must not cost the others' history
+
+    def _do_all_serve(self) -> bool:
+        return all(each.served_epoch is not None for each in self._members)
+
+    def _restore_one(self) -> bool:
+        """Give one member the latest backup, and restart all."""
+        if self._backups.latest is None or not self._do_all_serve():
+            return False
+        member = self._chance.choice(self._members)
+        self._tell(f"restores a backup on {member.host.name} only")
+        for each in self._members:
+            each.kill()
+        self._seed(member)
+        return True
+
+    def _run_standalone_by_mistake(self) -> bool:
+        """No client finds the member. It writes all the same, because its sessions expire."""
+        if not self._do_all_serve():
+            return False
+        member = self._chance.choice(self._members)
+        self._tell(f"starts {member.host.name} standalone by mistake")
+        member.kill()
+        disk = History(member)
+        self._before_mistake = (disk.current_epoch(), disk.last_zxid())
+        member.is_standalone = member.is_hidden = True
+        self._alone = member
+        member.start()
+        self._timeline.after(_MISTAKE_S, partial(self._end_detour, member))
+        return True
+
+    def _judge_mistake(self, member: Member) -> None:
+        """Restart all. The history may be lost only if the standalone one outranks that of another member."""
+        member.is_hidden = False
+        (epoch, zxid), last = self._before_mistake, History(member).last_zxid()
+        others = [each for each in self._members if each is not member]
+        for other in others:
+            other.kill()
+        if last >> 32 > epoch:
+            rank = (epoch, zxid + (last & _COUNTER))
+            if any((disk.current_epoch(), disk.last_durable()) <= rank for disk in map(History, others)):
+                self._fork("a longer standalone history")
 
 
 def _bring_back(member: Member) -> None:

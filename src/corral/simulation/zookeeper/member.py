@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from corral.simulation.world.disk import Fate
@@ -64,6 +65,8 @@ class Member(MemberComputer):
         self._nodes_per_piece = nodes_per_piece
         self.is_standalone = False
         """Whether it starts without its server lines."""
+        self.is_hidden = False
+        """Whether it then listens on a port that no client knows."""
         self.disk_hangs_until = 0.0
         self._limits: dict[str, Any] = {"init_limit": init_limit, "sync_limit": sync_limit}
         self._durable_zxid = 0
@@ -136,7 +139,7 @@ class Member(MemberComputer):
         # Unlike a member, a standalone server has nobody to replace a damaged file.
         self.may_refuse = self.is_standalone
         if self.is_standalone:
-            return Server(self._config, machine=machine)
+            return Server(replace(self._config, client_port=2182) if self.is_hidden else self._config, machine=machine)
         peer = Peer(self.sid, self.ensemble, self._config, machine=machine, **self._limits)
         peer.history.database.nodes_per_piece = self._nodes_per_piece
         return peer

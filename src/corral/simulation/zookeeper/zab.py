@@ -15,7 +15,7 @@ from corral.simulation.zookeeper.invariants import Invariant
 from corral.simulation.zookeeper.wire import TrafficChecker
 from corral.zookeeper.quorum.leader.quorum_counts import is_quorum
 from corral.zookeeper.quorum.packets import PacketType
-from corral.zookeeper.storage.files import INCOMPLETE
+from corral.zookeeper.storage.files import ALONE, INCOMPLETE
 
 if TYPE_CHECKING:
     from corral.simulation.world.computer import Mishap
@@ -324,6 +324,9 @@ class Zab(TrafficChecker):
                 f"{learner!r} has entered epoch {entered}, begun with {self._begin_with[entered]:#x}, and has only"
                 f" {on_disk:#x} on its disk",
             )
+        if packet.zxid < on_disk and all((learner.snapshots / name).exists() for name in (ALONE, INCOMPLETE)):
+            # It tells the rank with which its standalone history has lost, and takes the leader's tree.
+            return
         # An epoch that began without a transaction is known only in memory.
         if packet.zxid != on_disk and not (packet.zxid & _COUNTER == 0 and packet.zxid > on_disk):
             self._broke(

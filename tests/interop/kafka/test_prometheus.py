@@ -29,6 +29,7 @@ from tests.support.interop.disks import SmallDisk, skip_without_small_disks
 from tests.support.interop.peers import PEERS, free_port
 from tests.support.nodes import HOST, Nodes
 from tests.support.paths import REPOSITORY
+from tests.support.quorum.members import Members
 from tests.support.waiting import LIMIT_S
 
 DASHBOARD = json.loads((REPOSITORY / "deploy/grafana/corral.json").read_text())
@@ -172,6 +173,7 @@ async def test_each_panel_has_data_and_each_alert_fires_for_its_fault(tmp_path):
         await prometheus.is_quiet("UncleanElection", "CommittedRecordsSetAside")
         await _faults_of_disks(prometheus, clients, nodes, disk, tmp_path / "second/logs")
         await _faults_of_a_process(prometheus, server)
+        await _trees_that_differ(prometheus, tmp_path / "members")
     assert prometheus.fired == ALERTS
 
 
@@ -282,6 +284,26 @@ async def _faults_of_a_process(prometheus, server):
         server.start()
         await prometheus.until(f"changes(process_start_time_seconds[30m]) == {count}")
     await prometheus.fires("ServerRestarting")
+
+
+async def _trees_that_differ(prometheus, directory):
+    """With the third member away, no majority can repair the difference."""
+    them, ports = Members(directory, 3), {sid: free_port() for sid in (1, 2)}
+    try:
+        for sid, port in ports.items():
+            them.settings = {"admin.enableServer": "true", "admin.serverAddress": HOST, "admin.serverPort": str(port)}
+            await them.launch(sid)
+        prometheus.scrape(corral_members=ports.values())
+        await prometheus.until('count(corral_quorum_member_proven{job="corral_members"} == 1) == 2')
+        leader = await them.leader()
+        (follower,) = ports.keys() - {leader}
+        them.peers[follower].history.tree.sessions[77] = 1000
+        await prometheus.fires("MemberDiffers")
+        # No member vouches for the leader now. A recovery from files that do not fit each other would count this.
+        them.peers[leader].history.database.stats.count("digest_mismatches_count")
+        await prometheus.fires("DigestMismatch")
+    finally:
+        await them.stop(*them.peers)
 
 
 def test_each_alert_links_to_its_remedy():

@@ -153,6 +153,8 @@ def use_messaging(plain, brokers, other, zookeeper):
     plain.corral(f"user create ada -b {brokers}")
     plain.corral(f"quota list -b {brokers}")
     plain.corral(f"config describe --all-brokers -b {brokers}")
+    plain.corral(f"transaction list orders -b {brokers}")
+    assert "equal" in plain.corral(f"cluster verify -b {brokers} --zookeeper {zookeeper}")
     plain.corral("token --help")
     assert plain.corral("simulate --kafka --seed 1 --minutes 0.01 --no-faults -q")
 

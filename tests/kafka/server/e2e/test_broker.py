@@ -218,6 +218,7 @@ async def test_nonsense_ends_its_connection_and_no_other(tmp_path: Path) -> None
         assert (await other.ask(MetadataRequest(topics=[]), 9)).brokers
 
 
+@pytest.mark.logs_stack_trace
 async def test_a_request_that_fails_by_a_bug_gets_an_answer_or_the_end(tmp_path: Path) -> None:
     def fail(*_: object) -> None:
         raise RuntimeError("a bug")

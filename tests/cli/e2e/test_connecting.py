@@ -51,6 +51,11 @@ BROKER_COMMANDS = [
     (f"topic consume {{name}} {KAFKA}", "hello"),
     (f"topic elect {{name}} {KAFKA}", ""),
     (f"topic reassign {{name}} {KAFKA}", ""),
+    (f"transaction list {{name}} {KAFKA}", "PRODUCER ID"),
+    *(
+        (f"transaction {end} {{name}} -p 0 --start-offset 0 --yes {KAFKA}", "Error: .*no open transaction")
+        for end in ("abort", "commit")
+    ),
     (f"group seek {{name}} --topic {{name}} --to beginning {KAFKA}", ""),
     (f"group list {KAFKA}", "{name}"),
     (f"group describe {{name}} {KAFKA}", "{name}"),

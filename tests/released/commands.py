@@ -131,7 +131,9 @@ def start_servers(stack: contextlib.ExitStack, known: list[str]) -> dict[str, st
     Path("zoo.cfg").write_text(f"{settings}clientPort=0\n")
     server = start("server zoo.cfg")
     if "broker" in known:
-        broker = f"broker --port 0 --zookeeper-port 0 --override offsets.retention.minutes={2**31 - 1} --data-dir"
+        # The records and offsets are old, so retention would delete them at some moment of the session.
+        kept = f"--override offsets.retention.minutes={2**31 - 1} --override log.initial.task.delay.ms=86400000"
+        broker = f"broker --port 0 --zookeeper-port 0 {kept} --data-dir"
         acls = "--override authorizer.class.name=kafka.security.authorizer.AclAuthorizer"
         brokers = (
             start(f"{broker} later/broker-stopped"),

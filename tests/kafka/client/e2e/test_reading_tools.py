@@ -148,7 +148,7 @@ def notices(scene, _):
 
 def replicator(scene, request):
     """The target is a mock. The task follows, so it is stopped when it has committed the end."""
-    applied, target, end = [], Mock(), 8 if scene.event == "compacted end" else 6
+    applied, target, end = [], Mock(marks={}), 8 if scene.event == "compacted end" else 6
 
     def commit():
         scene.read = [value for value in applied if value != "+"]
@@ -158,6 +158,7 @@ def replicator(scene, request):
     target.commit = commit
     applier = Mock(apply=lambda _table, _key, value, **_: applied.append(value.decode()))
     request.getfixturevalue("monkeypatch").setattr(from_topics, "RecordApplier", lambda *_: applier)
+    request.getfixturevalue("monkeypatch").setattr(from_topics, "look_at", lambda *_: {})
     settings = TaskSettings("task", None, None, source_topics=Topics(scene.address, scene.prefix, QUICK))
     run = from_topics.TopicReplication(settings, lambda _: None)
     run._apply_topics(target, Mock(clock=REAL_CLOCK), None)

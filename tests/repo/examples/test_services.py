@@ -139,6 +139,7 @@ async def all_finished(address: str, group: str, names: set[str]) -> None:
             await anext(changes)
 
 
+@pytest.mark.logs_stack_trace
 def test_dispatch(zookeeper_shared: Address) -> None:
     def run(*command: str) -> list[str]:
         with Program("dispatch.py", zookeeper_shared, *command) as program:

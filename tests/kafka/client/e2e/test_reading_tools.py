@@ -148,7 +148,11 @@ def notices(scene, _):
 
 def replicator(scene, request):
     """The target is a mock. The task follows, so it is stopped when it has committed the end."""
-    applied, target, end = [], Mock(marks={}), 8 if scene.event == "compacted end" else 6
+    applied, target, end = (
+        [],
+        Mock(marks=Mock(items=list, has_changes=False)),
+        8 if scene.event == "compacted end" else 6,
+    )
 
     def commit():
         scene.read = [value for value in applied if value != "+"]

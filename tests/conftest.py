@@ -25,6 +25,7 @@ pytest_plugins = [
     "tests.ci_rules",
     "tests.event_loops",
     "tests.timeouts",
+    "tests.hung_tests",
     "tests.stalls",
     "tests.stack_traces",
     "tests.failed_tests",

@@ -18,9 +18,8 @@ REPEATABLE = "@pytest.mark.interop\n@pytest.mark.repeat_once('the peer is moody'
 
 def run(directory, tests, conftest="", options=()):
     (directory / "test_it.py").write_text(f"import pytest\n{tests}")
-    (directory / "conftest.py").write_text(
-        f"{conftest}\npytest_plugins = ['tests.ci_rules', 'tests.stack_traces', 'tests.failed_tests']"
-    )
+    plugins = ["tests.ci_rules", "tests.stack_traces", "tests.failed_tests", "tests.hung_tests"]
+    (directory / "conftest.py").write_text(f"{conftest}\npytest_plugins = {plugins}")
     (directory / "pytest.ini").write_text("[pytest]\nmarkers = interop")
     environment = {**os.environ, "CI": "true", "PYTHONPATH": str(REPOSITORY), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     environment["CORRAL_NATIVE"] = "1" if conftest else "0"
@@ -97,3 +96,16 @@ def test_a_stack_trace_fails_the_test_in_which_it_was_logged(tmp_path):
     (tmp_path / "files.d/shared0/server.log").unlink()
     failed = (tmp_path / "failed").read_text().split()
     assert failed == [f"test_it.py::test_{name}" for name in ("here", "inherited", "file")], output
+
+
+def test_a_test_that_catches_its_timeout_ends_the_run(tmp_path):
+    catches = """
+import contextlib, time
+def test_a():
+    for _ in range(2):
+        with contextlib.suppress(BaseException):
+            time.sleep(100)
+"""
+    status, output = run(tmp_path, catches, options=("-p", "timeout", "-o", "timeout_func_only=true", "--timeout=1"))
+    assert status == 1
+    assert "test_it.py::test_a goes on after its timeout" in output

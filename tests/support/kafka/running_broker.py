@@ -34,13 +34,16 @@ if TYPE_CHECKING:
     from corral.services import Services
 
 PATIENCE_S: Final = 90.0
+KEEPS_RECORDS: Final = {"log.initial.task.delay.ms": 86_400_000}
+"""The tests' records are from 1970. The first retention would delete them under a test that takes over 30 s."""
 R = TypeVar("R", bound=Message)
 
 
 @asynccontextmanager
 async def running_broker(directory: Path, **settings: object) -> AsyncIterator[Services]:
     """``settings`` are keys of server.properties with underscores."""
-    overrides = tuple(f"{name.replace('_', '.')}={value}" for name, value in settings.items())
+    keys = KEEPS_RECORDS | {name.replace("_", "."): value for name, value in settings.items()}
+    overrides = tuple(f"{key}={value}" for key, value in keys.items())
     request = BrokerArguments(port=0, data_dir=str(directory), zookeeper_port=0, overrides=overrides)
     services = make_services(request.read().config, request)
     await services.start()

@@ -14,11 +14,12 @@ from corral.system.settings.sources import Entry, Layer
 from corral.zookeeper.server.config import from_properties
 from corral.zookeeper.server.server import Server
 from tests.support.kafka.broker_cluster import know_each_other
+from tests.support.kafka.running_broker import KEEPS_RECORDS
 from tests.support.ports import free_port
 from tests.support.waiting import until
 
 PATIENCE_S: Final = 90.0
-SETTINGS: Final = {
+SETTINGS: Final = KEEPS_RECORDS | {
     "zookeeper.session.timeout.ms": 40_000,
     "offsets.topic.num.partitions": 3,
     "transaction.state.log.num.partitions": 3,

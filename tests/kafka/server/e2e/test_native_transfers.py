@@ -63,6 +63,7 @@ async def consume(client: KafkaConnection) -> Records:
     offsets, read = [0] * PARTITIONS, {}
     while len(read) < PARTITIONS * PRODUCERS * REQUESTS:
         for result in (await client.ask(fetch_all(offsets), 11)).responses[0].partitions:
+            assert result.error_code == 0
             for offset, value in values_of(result):
                 read[result.partition_index, offset] = value
                 offsets[result.partition_index] = offset + 1

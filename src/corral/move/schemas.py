@@ -8,9 +8,12 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.copying.errors import CopyError, PartitionError
-from corral.kafka.copying.reading import ReadOptions, reading
+from corral.kafka.copying.reading import ReadOptions, read_state, reading
 from corral.kafka.protocol.primitives import ProtocolError
+from corral.move.opposite import read_opposite
+from corral.move.state import taken_topics
 from corral.registry.copying.checking import Findings, SchemaCheck
+from corral.registry.copying.meaning import find_replaced
 from corral.registry.copying.remote import RemoteSchemas
 from corral.registry.copying.sightings import Depth
 from corral.registry.copying.topic import SchemasTopic, judge, judge_and_register, read_collision
@@ -37,6 +40,7 @@ class SchemaGuard:
 
     def __init__(self, source: CopyClient, target: CopyClient, options: RegistryOptions) -> None:
         self._source = source
+        self._target = target
         self._options = options
         self._ours, self._theirs = SchemasTopic(source, options.topic), SchemasTopic(target, options.topic)
         self._check = SchemaCheck(
@@ -57,7 +61,8 @@ class SchemaGuard:
             self._check.forget()
             await self._refresh()
             name = self._options.topic
-            return {name: f"{name} {reason}"} if name in topics and (reason := await self._find_collision()) else {}
+            reason = await self._find_collision() or await self._find_replaced() if name in topics else None
+            return {name: f"{name} {reason}"} if reason else {}
 
     def expect(self, copied: Container[str]) -> None:
         """Take note of the topics that are copied now. With the registry's, all ids arrive."""
@@ -76,12 +81,23 @@ class SchemaGuard:
         revisions = ours.revision, theirs.revision
         if self._collision is None or self._collision[0] != revisions:
             self._collision = revisions, await read_collision(self._source, ours, theirs)
-        if self._collision[1] is None:
+        return None if self._collision[1] is None else self._refuse(self._collision[1])
+
+    async def _find_replaced(self) -> str | None:
+        """Once either topic has copies of the other, a later record rightly replaces an earlier one."""
+        name = self._options.topic
+        if (replaced := find_replaced(self._ours.schemas, self._theirs.schemas)) is None:
             return None
+        entries, _ = await read_state(self._target)
+        if name in taken_topics(entries) or (name, 0) in await read_opposite(self._source, self._target):
+            return None
+        return self._refuse(replaced)
+
+    def _refuse(self, collision: str) -> str:
         self._check.is_coming = False
         pattern = " such as --topic '[!_]*'," if self._options.topic.startswith("_") else ""
         return (
-            f"is not copied, because that would spoil the registry at the target: {self._collision[1]}. Choose the"
+            f"is not copied, because that would spoil the registry at the target: {collision}. Choose the"
             f" other topics,{pattern} and let --register-schemas add the schemas that they use"
         )
 

@@ -14,7 +14,7 @@ from corral.kafka.records.batch import Record, build_batch
 from corral.kafka.records.compression import Codec
 from corral.move.copy.copier import Copier
 from corral.registry.copying.known import Schemas
-from corral.registry.records import guid_of, schema_record
+from corral.registry.records import guid_of, schema_record, subject_record
 from corral.testing import Broker
 from tests.support.kafka.random_cluster import client_of, command
 from tests.support.move.virtual import Producer, virtual_commands
@@ -247,6 +247,51 @@ def test_a_schema_that_the_source_has_deleted_does_not_spoil_the_targets(brokers
     delete_for_good(source, "orders-value")
     assert "has deleted version 1 of orders-value" in move("run", "--once", topic="*", status=1)
     assert registry_of(target) == {(subject, 1): (schema_id, REFUND)}
+
+
+def append(broker, change):
+    if "_schemas" not in broker.topics():
+        broker.create_topic("_schemas", cleanup_policy="compact")
+    producer = Producer(broker)
+    producer.produce("_schemas", change[1], change[0])
+    producer.flush()
+
+
+def level(name):
+    return subject_record("CONFIG", None, {"compatibilityLevel": name})
+
+
+def in_context(subject, text):
+    return schema_record(f":.eu:{subject}", 1, {"id": 1, "schema": text})
+
+
+@pytest.mark.parametrize(
+    ("ours", "theirs", "cause"),
+    [
+        (level("NONE"), level("FULL"), "the global compatibility level is another one"),
+        (subject_record("MODE", "s", None), subject_record("MODE", "s", {"mode": "READONLY"}), "mode of s is deleted"),
+        (schema_record("s", 1, None), schema_record("s", 1, {"id": 1, "schema": ORDER}), "version 1 of s is deleted"),
+        (in_context("a", ORDER), in_context("b", REFUND), "id 1 of the context .eu is another one"),
+    ],
+    ids=["level", "mode", "compacted", "context"],
+)
+def test_no_record_replaces_one_of_the_targets_own(brokers, move, ours, theirs, cause):
+    source, target = brokers
+    append(source, ours)
+    append(target, theirs)
+    for arguments in (("plan",), ("run", "--once"), ("run", "--once")):
+        assert cause in move(*arguments, topic="_schemas", status=1)
+    assert len(target.records("_schemas")) == 1
+
+
+def test_a_changed_level_is_copied_there_and_back(brokers, move):
+    source, target = brokers
+    for name in ("FULL", "NONE"):
+        append(source, level(name))
+        move("run", "--once", topic="_schemas")
+    append(target, level("FORWARD"))
+    command("move", "run", "--once", "--from", target.address, "--to", source.address, "--topic", "_schemas")
+    assert source.records("_schemas")[-1].value == level("FORWARD")[1]
 
 
 def test_the_deletion_of_a_copied_schema_is_copied(brokers, move):

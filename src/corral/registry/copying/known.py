@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from corral.schemas.framing import SchemaId
 
 _MALFORMED: Final = (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError)
+_SETTINGS: Final = {"CONFIG": "compatibility level", "MODE": "mode"}
 _OF_VERSION: Final = ("subject", "version", "deleted", "offset", "ts")
 
 
@@ -64,6 +65,8 @@ class Schemas:
         """The schemas that versions had before they were deleted for good, as far as compaction has left them."""
         self.in_contexts: set[tuple[str, int]] = set()
         """Subjects, without their context, and ids. Each context counts its own ids, so these are not compared."""
+        self.entries: dict[str, object] = {}
+        """What else an appended record can replace, by its name in messages. None if it was deleted."""
         self.max_id = 0
         self.revision = 0
 
@@ -91,19 +94,37 @@ class Schemas:
 
     def clear(self) -> None:
         """Forget all records."""
-        self.by_name, self.versions, self.removed, self.in_contexts = {}, {}, {}, set()
+        self.by_name, self.versions, self.removed, self.in_contexts, self.entries = {}, {}, {}, set(), {}
         self.revision += 1
 
     def apply(self, key: bytes | None, value: bytes | None) -> None:
         """Take the next committed record. Registries skip one that is not valid, too."""
         with suppress(*_MALFORMED):
             name = json.loads(key or b"")
+            self._note_entries(name, None if value is None else json.loads(value))
             if name["keytype"] == "SCHEMA" and value is None:
                 self._remove((name["subject"], name["version"]))
             elif name["keytype"] == "SCHEMA" and value is not None:
                 self.add({**json.loads(value), "subject": name["subject"], "version": name["version"]})
             elif name["keytype"] == "NOOP" and value:
                 self.max_id = max(self.max_id, int(json.loads(value)["maxId"]))
+
+    def _note_entries(self, key: Mapping[str, Any], value: Mapping[str, Any] | None) -> None:
+        kind, subject = key["keytype"], key.get("subject")
+        if kind in _SETTINGS:
+            what, fields = _SETTINGS[kind], {name: each for name, each in (value or {}).items() if each is not None}
+            fields.pop("subject", None)
+            self.entries[f"the {what} of {subject}" if subject else f"the global {what}"] = fields or None
+        elif kind == "SCHEMA":
+            name = f"version {key['version']} of {subject}"
+            if not subject.startswith(CONTEXT_PREFIX):
+                # Where the topic still has the schema, `versions` and `removed` allow a closer comparison.
+                self.entries[name] = value is not None or (subject, key["version"]) in self.versions or None
+            elif value is None:
+                self.entries[name] = None
+            else:
+                self.entries[name] = value["id"]
+                self.entries[f"id {value['id']} of the context {subject.split(':')[1]}"] = _decode(value).definition
 
     def add(self, value: Mapping[str, Any]) -> Known | None:
         """Take the value of a SCHEMA record. Raises ValueError, KeyError, TypeError, AttributeError."""

@@ -151,6 +151,14 @@ def _find_deleted_collision(source: Schemas, target: Schemas) -> str | None:
     return None
 
 
+def find_replaced(source: Schemas, target: Schemas) -> str | None:
+    """What the source's records would replace or delete, if none of the target's records is a copy of them."""
+    for name, theirs in target.entries.items():
+        if theirs is not None and (ours := source.entries.get(name, theirs)) != theirs:
+            return f"{name} is {'deleted' if ours is None else 'another one'} in {source.place}"
+    return None
+
+
 def _has_same_own_text(ours: Known, source: Schemas, theirs: Known, target: Schemas) -> bool:
     """A copy that is under way may not have the references yet."""
     return ours.definition == theirs.definition or is_same(ours, source, theirs, target)

@@ -19,7 +19,7 @@ LEVELS: Final = ("NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_
 READWRITE: Final = "READWRITE"
 IMPORT: Final = "IMPORT"
 _OVERRIDE: Final = "READONLY_OVERRIDE"
-_MODES: Final = (READWRITE, "READONLY", _OVERRIDE, IMPORT)
+MODES: Final = (READWRITE, "READONLY", _OVERRIDE, IMPORT)
 _CONFIG_TYPES: Final = {LEVEL: str, "normalize": bool, "alias": str, "compatibilityPolicy": str}
 
 
@@ -71,8 +71,8 @@ def set_config(catalog: Catalog, subject: str | None, request: Mapping[str, Any]
 
 def set_mode(catalog: Catalog, subject: str | None, mode: str, *, force: bool) -> list[Change]:
     """Without ``force``, IMPORT needs empty subjects, and erases their soft-deleted versions. Raises RegistryError."""
-    if mode not in _MODES:
-        raise RegistryError(Code.INVALID_MODE, f"Invalid mode: use {', '.join(_MODES)}")
+    if mode not in MODES:
+        raise RegistryError(Code.INVALID_MODE, f"Invalid mode: use {', '.join(MODES)}")
     changes = []
     if mode == IMPORT != mode_of(catalog, subject) and not force:
         names = catalog.subjects if subject is None else [subject]

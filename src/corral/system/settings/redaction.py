@@ -91,7 +91,8 @@ def redact_url(url: str, *, secret_path: bool = False) -> str:
     scheme = match[0] if (match := re.match(_SCHEME, url)) else ""
     rest, user_info = url[len(scheme) :], ""
     # After a plain host name, an "@" belongs to the path. After "name:", it may end a password that contains "/".
-    if "@" in rest and re.match(r"[^/?#]*[:@]", rest):
+    # In a list of URLs, it may end the password of a later one.
+    if "@" in rest and (re.match(r"[^/?#]*[:@]", rest) or re.search(r",\s*" + _SCHEME, rest)):
         rest, user_info = rest.rpartition("@")[2], f"{REDACTED}@"
     rest, _, fragment = rest.partition("#")
     rest, question_mark, query = rest.partition("?")

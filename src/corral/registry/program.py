@@ -22,7 +22,7 @@ from corral.system.net.address import Address
 from corral.system.net.listeners import ANY_ADDRESSES
 from corral.system.net.urls import is_loopback
 from corral.system.settings.errors import ConfigError
-from corral.system.tls.contexts import make_context
+from corral.system.tls.contexts import Contexts
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -48,11 +48,11 @@ class RegistryProgram:
         self._store = Store(config, REAL_CLOCK, random.Random())
         self._parsers = ThreadPoolExecutor(_PARSERS, "registry-parser")
         api = Api(config, self._store, functools.partial(asyncio.get_running_loop().run_in_executor, self._parsers))
-        http, context = config.http, None if config.tls is None else make_context(config.tls, is_server=True)
+        http, contexts = config.http, None if config.tls is None else Contexts(config.tls)
         policy = HostPolicy(http.hosts, "--hostname or registry.hosts")
         app = App(api, self._store, http)
         self._server = WebServer(
-            app, http.certificate, http.key, policy, context, body_bytes_max=BODY_BYTES_MAX, refuse=app.refuse
+            app, http.certificate, http.key, policy, contexts, body_bytes_max=BODY_BYTES_MAX, refuse=app.refuse
         )
         self._tasks: list[asyncio.Task[object]] = []
 

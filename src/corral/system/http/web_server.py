@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import ssl
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import uvicorn
 from starlette.datastructures import Headers
@@ -19,6 +19,8 @@ from corral.system.input_files import read_input
 from corral.system.net.listeners import listen, stop_accepting
 from corral.system.polling import poll_until
 from corral.system.settings.errors import ConfigError
+from corral.system.tls.contexts import Contexts, TlsSettings
+from corral.system.tls.key_stores import StoreFile
 
 if TYPE_CHECKING:
     import socket
@@ -46,13 +48,22 @@ class _Server(uvicorn.Server):
         await super().shutdown(sockets)
 
 
+class _RenewingContext(ssl.SSLContext):
+    """Gives each connection the certificates that are on the disk now. An event loop keeps one context for a port."""
+
+    contexts: Contexts
+
+    def wrap_bio(self, *arguments: Any, **options: Any) -> ssl.SSLObject:
+        return self.contexts.current().wrap_bio(*arguments, **options)
+
+
 def _refuse(status: HTTPStatus, reason: str) -> Response:
     # Druid's clients show errorMessage.
     return JSONResponse({"error": reason, "errorMessage": reason}, status)
 
 
 class WebServer:
-    """HTTP, or HTTPS with a certificate and its key in PEM files.
+    """HTTP, or HTTPS with a certificate and its key in PEM files. New connections get a renewed certificate.
 
     The application gets only requests that :class:`HttpGuard` lets pass, with ``request.state.is_local`` set.
     It gets no body above the limit: see :class:`LimitedRequest`.
@@ -64,16 +75,16 @@ class WebServer:
         certificate: Path | None = None,
         key: Path | None = None,
         policy: HostPolicy | None = None,
-        context: ssl.SSLContext | None = None,
+        contexts: Contexts | None = None,
         *,
         body_bytes_max: int = BODY_BYTES_MAX,
         refuse: Callable[[HTTPStatus, str], Response] = _refuse,
     ) -> None:
-        """``context`` takes the place of the two files. ``refuse`` makes the response to a body that is refused."""
+        """``contexts`` takes the place of the two files. ``refuse`` makes the response to a body that is refused."""
         self._files = [file for file in (certificate, key) if file is not None]
         self._body_bytes_max = body_bytes_max
         self._refuse = refuse
-        self._context = context
+        self._contexts = contexts
         self._app = app
         self._policy = policy or HostPolicy()
         self._guard: HttpGuard
@@ -119,12 +130,23 @@ class WebServer:
             self._server.config.load()
         except (ssl.SSLError, OSError) as error:
             raise ConfigError(f"the certificate or its key cannot be used: {error}") from None
-        if self._context is not None:
-            self._server.config.ssl = self._context
+        if contexts := self._contexts or self._watch_files():
+            self._server.config.ssl = renewing = _RenewingContext(ssl.PROTOCOL_TLS_SERVER)
+            renewing.contexts = contexts
         self._guard = HttpGuard(address, self._policy)
         listener = await listen(Machine(), address, port)
         self.port = listener.port
         self._serving = asyncio.create_task(self._server.serve(listener.hand_over()))
+
+    def _watch_files(self) -> Contexts | None:
+        """None if the files can be read only once: a pipe, or a key whose password was typed at the terminal."""
+        if not self._files or not all(file.is_file() for file in self._files):
+            return None
+        store = StoreFile(setting="certificate", path=self._files[0], type="PEM", key_path=self._files[-1])
+        try:
+            return Contexts(TlsSettings(key_store=store))
+        except ConfigError:
+            return None
 
     async def stop(self) -> None:
         """Close all connections."""

@@ -45,10 +45,14 @@ class StoreFile:
     """Has the password, and wins over ``password``. A line break at its end does not belong to it."""
     key_password: str | None = field(default=None, repr=False)
     """The password of the key in the store, if it has one of its own."""
+    key_path: Path | None = None
+    """The private key in PEM, if it is in a file of its own."""
 
     @property
     def key_file(self) -> Path | None:
-        """A TLS Secret of Kubernetes has the key beside the certificates."""
+        """The file with the private key. A TLS Secret of Kubernetes has it beside the certificates."""
+        if self.key_path is not None:
+            return self.key_path
         return self.path.with_name("tls.key") if self.path is not None and self.path.name == "tls.crt" else None
 
     @property

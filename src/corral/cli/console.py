@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     metavar="[NAME=]FILE",
     help="Client properties for brokers with TLS or a login, as Kafka's tools take them; with NAME, for that cluster.",
 )
-@click.option("--schema-registry", "registry", metavar="URL", help="Where the schemas of messages are.")
+@click.option("--schema-registry", "registry", metavar="URL,…|FILE", help="Where the schemas of messages are.")
 @click.option(
     "--kafka-connect",
     "connect_urls",

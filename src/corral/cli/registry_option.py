@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -15,12 +15,22 @@ from corral.schemas.registry import check_registry
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+_ADDRESS_HELP: Final = "The URLs of its instances, or a file of client properties with a login and TLS."
+
 
 def registry_option(**attributes: Any) -> Callable[[Callable[..., None]], Callable[..., None]]:
-    """The command gets the checked URL, or None, as ``registry``. A SchemaError becomes its error message."""
+    """The command gets the checked address, or None, as ``registry``. A SchemaError becomes its error message."""
+    attributes["help"] += f" {_ADDRESS_HELP}"
 
     def decorate(command: Callable[..., None]) -> Callable[..., None]:
-        @click.option("--schema-registry", "registry", cls=TermOption, aliases=("-r",), metavar="URL", **attributes)
+        @click.option(
+            "--schema-registry",
+            "registry",
+            cls=TermOption,
+            aliases=("-r",),
+            metavar="URL,…|FILE",
+            **attributes,
+        )
         @functools.wraps(command)
         def with_registry(registry: str | None, **others: Any) -> None:
             with report_errors(SchemaError):

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from corral.console.app import BODY_BYTES_MAX, make_app
 from corral.console.metrics.sources import make_recorders
+from corral.schemas import registry_access
 from corral.system.http.anonymous import Access
 from corral.system.http.guard import HostPolicy
 from corral.system.http.users import Role, User, UsersFile, make_user
@@ -84,7 +85,9 @@ def _find_users(settings: ConsoleSettings, clusters: Clusters) -> Mapping[str, U
     has_credentials = _has_login(settings.timeline) or any(cluster.place.has_credentials for cluster in clusters)
     if not Access(has_credentials, identifies_clients=False).lends_credentials:
         # The console only reads from a registry, so that login gives a warning.
-        if any(_has_login(cluster.place.registry) for cluster in clusters):
+        if any(
+            cluster.place.registry and registry_access.has_credentials(cluster.place.registry) for cluster in clusters
+        ):
             log.warning("visitors can read all schemas with the console's login at the registry; see --users")
         return None
     # Anonymous visitors, even those on this machine, must not act with the console's credentials.

@@ -1,12 +1,14 @@
-"""Schemas from a schema registry, as Confluent's and Apicurio's serve them."""
+"""The client of a schema registry with Confluent's REST API.
+
+The argument ``registry`` is an address: see :mod:`corral.schemas.registry_access`.
+"""
 
 from __future__ import annotations
 
-import json
 import urllib.parse
 import uuid
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeVar
 
 from corral.schemas.kinds import (
     RegistryUnreachableError,
@@ -20,21 +22,17 @@ from corral.schemas.kinds import (
 )
 from corral.schemas.protobuf_imports import own_imports
 from corral.schemas.protobuf_values import View
-from corral.system import timeouts
-from corral.system.http.client import fetch
-from corral.system.net.urls import parse_url
-from corral.system.settings.redaction import redact_url
+from corral.schemas.registry_access import check_registry as check_registry
+from corral.schemas.registry_access import send
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
 
     from corral.schemas.framing import SchemaId
 
 T = TypeVar("T")
+Resource = Literal["config", "mode"]
 
-_CHANGE_TIMEOUT_S: Final = 60.0
-"""A registry compiles a schema that it is sent, and may have to wait for its brokers."""
-_RESPONSE_BYTES_MAX: Final = 4 << 20
 _REFERENCES_MAX: Final = 500
 
 
@@ -52,6 +50,15 @@ class Draft(NamedTuple):
     text: str
     imports: Mapping[str, str]
     references: Sequence[dict[str, Any]]
+    normalize: bool = False
+
+    def body(self, references: Mapping[str, dict[str, Any]], name: str | None = None) -> dict[str, Any]:
+        """The request body for the schema, or for its import ``name``, with those of ``references`` that it uses."""
+        text = self.text if name is None else self.imports[name]
+        further = [reference["name"] for reference in self.references] if name is None else []
+        used = [references[each] for each in dict.fromkeys([*own_imports(text), *further]) if each in references]
+        kind = {} if self.kind == "Avro" else {"schemaType": self.kind.upper()}
+        return {"schema": text, **kind, **({"references": used} if used else {})}
 
 
 def find_latest(registry: str, subject: str) -> Registered:
@@ -66,20 +73,34 @@ def register(
     text: str,
     imports: Mapping[str, str] | None = None,
     references: Sequence[dict[str, Any]] = (),
+    normalize: bool = False,
 ) -> Registered:
     """Find a schema in a subject, which needs no permission to write, or else add it. Raises SchemaError.
 
     ``imports`` are as :func:`read_imports` returns them. Each goes to the subject with its name, as in Confluent's
     DefaultReferenceSubjectNameStrategy. ``references`` name versions that exist, and win over imports.
     """
-    body = _body(registry, Draft(kind, text, imports or {}, references), _find_or_add)
-    return _registered(_find_or_add(registry, subject, body))
+    draft = Draft(kind, text, imports or {}, references, normalize)
+    known = {reference["name"]: reference for reference in references}
+    for name in draft.imports:
+        if name not in known:
+            response = _find_or_add(registry, name, body := draft.body(known, name), normalize)
+            if "version" not in response:
+                # Older registries respond to a registration with only the id.
+                response = look_up(registry, name, body, normalize)
+            known[name] = {"name": name, "subject": name, "version": response.get("version")}
+    return _registered(_find_or_add(registry, subject, draft.body(known), normalize))
 
 
-def check_compatibility(registry: str, subject: str, draft: Draft) -> list[str]:
-    """Why the subject would refuse a schema. It registers nothing, not even imports. Raises SchemaError."""
-    path = f"compatibility/{_subject_path(subject)}/versions?verbose=true"
-    response = _ask_registry(registry, path, UnknownSchemaError, _body(registry, draft, _find_import))
+def look_up(registry: str, subject: str, body: dict[str, Any], normalize: bool = False) -> dict[str, Any]:
+    """The version of a subject that has a schema. Raises SchemaError: UnknownSchemaError if there is none."""
+    return _ask_registry(registry, _subject_path(subject) + "?normalize=true" * normalize, UnknownSchemaError, body)
+
+
+def check_compatibility(registry: str, subject: str, body: dict[str, Any], normalize: bool = False) -> list[str]:
+    """Why the subject would refuse a schema whose references exist. It registers nothing. Raises SchemaError."""
+    path = f"compatibility/{_subject_path(subject)}/versions?verbose=true{'&normalize=true' * normalize}"
+    response = _ask_registry(registry, path, UnknownSchemaError, body)
     if response.get("is_compatible") is True:
         return []
     return [str(message) for message in response.get("messages") or ["the registry gives no reason"]]
@@ -89,49 +110,26 @@ def delete(registry: str, subject: str, version: int | None, *, permanent: bool)
     """Delete a version, or all, and return their numbers. Raises SchemaError."""
     path, query = _subject_path(subject), "?permanent=true" if permanent else ""
     if version is None:
-        return _request(registry, path + query, UnknownSchemaError, None, list, deletes=True)
-    return [_request(registry, f"{path}/versions/{version}{query}", UnknownSchemaError, None, int, deletes=True)]
+        return _request(registry, path + query, SchemaError, None, list, method="DELETE")
+    return [_request(registry, f"{path}/versions/{version}{query}", SchemaError, None, int, method="DELETE")]
 
 
-def _body(registry: str, draft: Draft, find: Callable[[str, str, dict[str, Any]], dict[str, Any]]) -> dict[str, Any]:
-    references = {reference["name"]: reference for reference in draft.references}
-    kind = {} if draft.kind == "Avro" else {"schemaType": draft.kind.upper()}
-
-    def body_of(source: str, *further: str) -> dict[str, Any]:
-        used = [references[name] for name in dict.fromkeys([*own_imports(source), *further]) if name in references]
-        return {"schema": source, **kind, **({"references": used} if used else {})}
-
-    for name, source in draft.imports.items():
-        if name not in references:
-            response = find(registry, name, body_of(source))
-            if "version" not in response:
-                # Older registries respond to a registration with only the id.
-                response = _find_import(registry, name, body_of(source))
-            references[name] = {"name": name, "subject": name, "version": response.get("version")}
-    return body_of(draft.text, *(reference["name"] for reference in draft.references))
-
-
-def _find_import(registry: str, name: str, body: dict[str, Any]) -> dict[str, Any]:
+def _find_or_add(registry: str, subject: str, body: dict[str, Any], normalize: bool) -> dict[str, Any]:
     try:
-        return _ask_registry(registry, _subject_path(name), UnknownSchemaError, body)
+        return look_up(registry, subject, body, normalize)
     except UnknownSchemaError:
-        raise SchemaUnavailableError(f"the import {name} is new or has changed: register it first") from None
-
-
-def _find_or_add(registry: str, subject: str, body: dict[str, Any]) -> dict[str, Any]:
-    try:
-        return _ask_registry(registry, _subject_path(subject), UnknownSchemaError, body)
-    except UnknownSchemaError:
-        return _ask_registry(registry, f"{_subject_path(subject)}/versions", SchemaUnavailableError, body)
+        path = f"{_subject_path(subject)}/versions{'?normalize=true' * normalize}"
+        return _ask_registry(registry, path, SchemaUnavailableError, body)
 
 
 def _subject_path(subject: str) -> str:
     return f"subjects/{urllib.parse.quote(subject, safe='')}"
 
 
-def list_subjects(registry: str) -> list[str]:
-    """Raises SchemaUnavailableError."""
-    return sorted(map(str, _request(registry, "subjects", SchemaUnavailableError, None, list)))
+def list_subjects(registry: str, *, deleted: bool = False) -> list[str]:
+    """The subjects, sorted. Raises SchemaUnavailableError."""
+    path = f"subjects{'?deleted=true' * deleted}"
+    return sorted(map(str, _request(registry, path, SchemaUnavailableError, None, list)))
 
 
 def list_versions(registry: str, subject: str, *, deleted: bool = False) -> list[Any]:
@@ -182,6 +180,39 @@ def read_compatibility(registry: str, subject: str) -> str | None:
         return _ask_registry(registry, path, UnknownSchemaError).get("compatibilityLevel")
     except SchemaUnavailableError:
         return None
+
+
+def read_policy(registry: str, resource: Resource, subject: str | None) -> dict[str, Any]:
+    """The settings or the mode that apply to a subject; for None, the global ones. Raises SchemaUnavailableError."""
+    general = _ask_registry(registry, resource, SchemaUnavailableError)
+    if subject is None:
+        return general
+    try:
+        own = _ask_registry(registry, f"{_policy_path(resource, subject)}?defaultToGlobal=true", UnknownSchemaError)
+    except UnknownSchemaError:
+        return general
+    return general | {name: value for name, value in own.items() if value is not None}
+
+
+def has_own_policy(registry: str, resource: Resource, subject: str) -> bool:
+    """Whether a subject has settings or a mode of its own. Raises SchemaUnavailableError."""
+    try:
+        _ask_registry(registry, _policy_path(resource, subject), UnknownSchemaError)
+    except UnknownSchemaError:
+        return False
+    return True
+
+
+def write_policy(
+    registry: str, resource: Resource, subject: str | None, body: dict[str, Any] | None, *, force: bool = False
+) -> None:
+    """Change settings or a mode; without a body, remove them. Raises SchemaError."""
+    path = _policy_path(resource, subject) + "?force=true" * force
+    _request(registry, path, SchemaError, body, object, method="DELETE" if body is None else "PUT")
+
+
+def _policy_path(resource: Resource, subject: str | None) -> str:
+    return resource if subject is None else f"{resource}/{urllib.parse.quote(subject, safe='')}"
 
 
 def find_guid(registry: str, number: int) -> uuid.UUID | None:
@@ -238,23 +269,6 @@ def _load_references(registry: str, schema: dict[str, Any], texts: dict[str, str
         texts[name] = str(response.get("schema", ""))
 
 
-def check_registry(address: str) -> str:
-    """The address of a registry as it is used. Raises SchemaError."""
-    try:
-        parse_url(_escape_user_info(address))
-    except ValueError:
-        shown = redact_url(address)
-        raise SchemaError(f"{shown!r} is not the address of a schema registry, such as http://registry:8081") from None
-    return address.rstrip("/")
-
-
-def _escape_user_info(address: str) -> str:
-    """The last "@" ends the password, even one that resembles a port (``123/x``): a registry's path has none."""
-    scheme, separator, rest = address.partition("://")
-    user_info, at, location = rest.rpartition("@")
-    return f"{scheme}{separator}{urllib.parse.quote(user_info, safe='%:')}{at}{location}"
-
-
 def _ask_registry(
     registry: str, path: str, not_found: type[SchemaError], body: dict[str, Any] | None = None
 ) -> dict[str, Any]:
@@ -268,44 +282,21 @@ def _request(
     body: dict[str, Any] | None,
     kind: type[T],
     *,
-    deletes: bool = False,
+    method: str | None = None,
 ) -> T:
-    """Raises ``not_found`` for status 404, SchemaError if it refuses the body, else RegistryUnreachableError."""
-    name = f"the schema registry at {redact_url(registry)}"
-    content = b"" if deletes else None if body is None else json.dumps(body).encode()
-    try:
-        response = fetch(
-            f"{_escape_user_info(registry).rstrip('/')}/{path}",
-            content,
-            None if body is None else {"Content-Type": "application/vnd.schemaregistry.v1+json"},
-            method="DELETE" if deletes else "POST",
-            timeout_s=timeouts.query_s() if content is None else _CHANGE_TIMEOUT_S,
-            max_bytes=_RESPONSE_BYTES_MAX,
-        )
-        found = json.loads(response.body) if response.is_success else None
-    except (OSError, ValueError) as error:
-        raise RegistryUnreachableError(f"{name} does not answer: {error}") from None
-    if deletes and response.status in (HTTPStatus.NOT_FOUND, HTTPStatus.UNPROCESSABLE_ENTITY):
-        raise SchemaError(f"{name} refuses the deletion: {_message(response.body)}")
-    if response.status == HTTPStatus.NOT_FOUND:
-        raise not_found(f"the schema registry does not have {path} ({response.status})")
-    if response.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
-        raise RegistryUnreachableError(f"{name} refuses access ({response.status}): check the user and the password")
-    if body is not None and response.status in (HTTPStatus.CONFLICT, HTTPStatus.UNPROCESSABLE_ENTITY):
-        raise SchemaError(f"{name} refuses the schema: {_message(response.body)}")
-    if not response.is_success:
-        raise RegistryUnreachableError(
-            f"{name} has an error ({response.status})" + (f": {_message(response.body)}" if content is not None else "")
-        )
-    if not isinstance(found, kind):
+    """Raises ``not_found`` for status 404, SchemaError if it refuses a change, else RegistryUnreachableError."""
+    method = method or ("GET" if body is None else "POST")
+    name, status, content = reply = send(registry, method, path, body)
+    is_refused = method != "GET" and status in (HTTPStatus.CONFLICT, HTTPStatus.UNPROCESSABLE_ENTITY)
+    if is_refused or (method == "DELETE" and status == HTTPStatus.NOT_FOUND):
+        what = {"POST": "schema", "PUT": "change", "DELETE": "deletion"}[method]
+        raise SchemaError(f"{name} refuses the {what}: {content}")
+    if status == HTTPStatus.NOT_FOUND:
+        raise not_found(f"the schema registry does not have {path} ({status})")
+    if status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+        raise RegistryUnreachableError(f"{name} refuses access ({status}): check the user and the password")
+    if not reply.is_success:
+        raise RegistryUnreachableError(f"{name} has an error ({status})" + ("" if method == "GET" else f": {content}"))
+    if not isinstance(content, kind):
         raise RegistryUnreachableError(f"{name} has sent something other than a schema")
-    return found
-
-
-def _message(body: bytes) -> str:
-    """The text of an error response, on one line."""
-    try:
-        text = str(json.loads(body)["message"])
-    except (ValueError, KeyError, TypeError):
-        text = body.decode(errors="replace")
-    return "".join(each if each.isprintable() else " " for each in text[:2000])
+    return content

@@ -10,7 +10,7 @@ from corral.console.api import api
 from corral.console.errors import ConsoleError, UnavailableError
 from corral.schemas.kinds import SchemaError, UnknownSchemaError
 from corral.schemas.registry import list_subjects, list_versions, read_compatibility, read_version
-from corral.system.settings.redaction import redact_url
+from corral.schemas.registry_access import has_credentials
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -22,8 +22,10 @@ async def _ask(call: Call, request: Callable[..., object], *arguments: Any) -> o
     registry = call.cluster.place.registry
     if registry is None:
         raise ConsoleError("no schema registry is known: start the console with --schema-registry")
-    if redact_url(registry) != registry and not call.session.name:
-        message = "the registry's URL has a password, so its schemas need a login: start the console with --users"
+    if has_credentials(registry) and not call.session.name:
+        message = (
+            "the console has credentials for the registry, so its schemas need a login: start the console with --users"
+        )
         raise ConsoleError(message, HTTPStatus.FORBIDDEN)
     try:
         return await asyncio.to_thread(request, registry, *arguments)

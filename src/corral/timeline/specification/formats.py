@@ -163,7 +163,7 @@ def _read_protobuf(given: Fields) -> dict[str, Any]:
 
 
 def _read_registry(given: Fields) -> dict[str, Any]:
-    address = given.any("url") or next(iter(given.names("urls")), None)
+    address = given.any("url") or ",".join(given.names("urls")) or None
     given.ignore("urls", "capacity")
     if not isinstance(address, str):
         raise SpecificationError(given.at("url"), "is missing")

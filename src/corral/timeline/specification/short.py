@@ -323,7 +323,8 @@ def _read_format(whole: Fields, folder: Path) -> Format:
         kind = "csv"
     elif kind != "json" or "registry" in given:
         if "registry" in given:
-            options["registry"] = given.take("registry", str)
+            address = given.take("registry", str)
+            options["registry"] = address if "://" in address else str((folder / address).absolute())
             options["skips_unknown"] = given.take("skip_unknown_schemas", bool, False)
             given.take("changes", bool, False)
         else:

@@ -1,7 +1,8 @@
 """The entry point of the container image.
 
-Without arguments, the variables choose between a coordination server and a broker. Arguments choose otherwise:
-``server``, ``broker``, any other command of ``corral``, a health check tool, a shell, or ``pod`` for the Helm chart.
+Without arguments, the variables choose between a coordination server, a broker and a schema registry. Arguments choose
+otherwise: ``server``, ``broker``, any other command of ``corral``, a health check tool, a shell, or ``pod`` for the
+Helm chart.
 """
 
 from __future__ import annotations
@@ -54,6 +55,11 @@ def _dispatch(arguments: list[str]) -> NoReturn:
         _run_for_chart(rest)
     if command in ("broker", "takeover", "format"):
         _run_for_broker(command, rest)
+    if command == "registry":
+        # Imported here because other containers start sooner without it.
+        from corral.ops.container.registry import registry_arguments
+
+        _run(command, *registry_arguments(os.environ), *rest)
     if name in ("server", "zkServer") and rest in ([], ["start-foreground"]):
         # Confluent's image gives KAFKA_OPTS to ZooKeeper too, and it may name the JAAS file.
         flags = (os.environ.get(variable, "") for variable in ("KAFKA_OPTS", "SERVER_JVMFLAGS"))

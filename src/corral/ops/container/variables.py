@@ -15,6 +15,7 @@ ADMIN_PORT: Final = "8080"
 """The image's health check requests ``/readyz`` there."""
 _SERVICE_LINK: Final = re.compile(r"\w+_(SERVICE_(HOST|PORT\w*)|PORT_\d+_\w+)")
 _OF_SERVERS: Final = ("ZOO_SERVERS", "ZOO_MY_ID", "ZOO_SERVER_ID", "ZOOKEEPER_SERVERS", "ZOOKEEPER_CLIENT_PORT")
+_OF_REGISTRIES: Final = re.compile("SCHEMA_REGISTRY_KAFKA(STORE_|_BROKERS)")
 _NOT_SETTINGS: Final = re.compile(r"KAFKA_(VERSION|OPTS|\w*_OPTS|LOG4J_\w+|TOOLS_LOG4J_\w+|HOME|JMX_\w+|DATA_DIRS)")
 
 
@@ -34,13 +35,17 @@ def pod_ordinal(environment: Mapping[str, str]) -> int | None:
     return int(ordinal[1]) if ordinal else None
 
 
+def key_of(name: str) -> str:
+    """The key that a variable's name spells: one underscore is a dot, two are an underscore, three are a hyphen."""
+    return re.sub("_+", lambda run: {1: ".", 2: "_", 3: "-"}.get(len(run[0]), run[0]), name.lower())
+
+
 def kafka_variables(environment: Mapping[str, str]) -> dict[str, str]:
-    """The names of the variables by their keys: one underscore is a dot, two are an underscore, three are a hyphen."""
+    """The names of a broker's variables by their keys."""
     variables: dict[str, str] = {}
     for name, value in sorted(environment.items()):
         if name.startswith("KAFKA_") and not _NOT_SETTINGS.fullmatch(name) and not is_service_link(name, value):
-            key = name.removeprefix("KAFKA_").removeprefix("CFG_").lower()
-            key = re.sub("_+", lambda run: {1: ".", 2: "_", 3: "-"}.get(len(run[0]), run[0]), key)
+            key = key_of(name.removeprefix("KAFKA_").removeprefix("CFG_"))
             if name.startswith("KAFKA_CFG_"):
                 # Bitnami's image has this prefix, and keeps the names of these listeners whole.
                 key = re.sub(r"^(listener\.name\.sasl)\.(ssl|plaintext)\.", r"\1_\2.", key)
@@ -50,7 +55,7 @@ def kafka_variables(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 def role_of(environment: Mapping[str, str]) -> str:
-    """``broker`` or ``server``, for a container without a command. Raises OpsError if the variables are for both."""
+    """``broker``, ``server`` or ``registry``, for a container without a command. Raises OpsError if in doubt."""
     variables = kafka_variables(environment)
     for name in _OF_SERVERS:
         value = environment.get(name, "")
@@ -58,4 +63,7 @@ def role_of(environment: Mapping[str, str]) -> str:
             raise OpsError(
                 f"{name} is for a server, and {min(variables.values())} for a broker; name `server` or `broker`"
             )
-    return "broker" if variables or environment.get("CLUSTER_ID") else "server"
+    if variables or environment.get("CLUSTER_ID"):
+        return "broker"
+    is_server = any(name in environment and not is_service_link(name, environment[name]) for name in _OF_SERVERS)
+    return "registry" if not is_server and any(map(_OF_REGISTRIES.match, environment)) else "server"

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from corral.testing.errors import StartError as StartError
     from corral.testing.kafka.control import GroupInfo as GroupInfo
     from corral.testing.kafka.control import StoredRecord as StoredRecord
+    from corral.testing.schema_registry import RegistryUrl as RegistryUrl
     from corral.testing.schema_registry import SchemaRegistry as SchemaRegistry
     from corral.testing.server import Address as Address
     from corral.testing.server import Server as Server
@@ -37,6 +38,7 @@ _HOMES: Final = {
     "ConnectionInfo": "control",
     "Ensemble": "ensemble",
     "GroupInfo": "kafka.control",
+    "RegistryUrl": "schema_registry",
     "SchemaRegistry": "schema_registry",
     "Server": "server",
     "ServerError": "errors",

@@ -6,7 +6,8 @@ import functools
 from typing import TYPE_CHECKING, Self
 
 from corral.kafka.server.config import BrokerConfig
-from corral.testing.controlled import ControlledProgram
+from corral.testing import dependents
+from corral.testing.controlled import ControlledProgram, State
 from corral.testing.errors import ServerError
 from corral.testing.kafka import control as broker_control
 from corral.testing.kafka.program import BrokerProgram
@@ -135,11 +136,14 @@ class Broker(ControlledProgram[BrokerConfig]):
     def clear(self) -> None:
         """Reset all connections, and delete all topics, groups and transactions. Forget what :meth:`fail_next` said.
 
-        Works only with a temporary directory.
+        Works only with a temporary directory. A :class:`~corral.testing.SchemaRegistry` on this broker starts again,
+        empty, and creates its topic again.
         """
         if not self._is_temporary:
             raise ServerError(f"cannot clear {self!r}: its data is not in a temporary directory")
-        self._call("clear", broker_control.clear)
+        self._expect(State.RUNNING, to="clear")
+        with dependents.stopped(self._location):
+            self._call("clear", broker_control.clear)
 
     # Topics and groups
 

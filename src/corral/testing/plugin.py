@@ -1,27 +1,29 @@
 """The pytest plugin: fixtures with a real server or broker.
 
-========================  ========  ==========================================================================
-fixture                   scope     value
-========================  ========  ==========================================================================
-``zookeeper``             function  ``host:port`` of a new, empty server (a str); its ``server`` controls it
-``zookeeper_server``      function  the same server, a :class:`corral.testing.Server`
-``zookeeper_session``     session   ``host:port`` of one server for the whole run
-``zookeeper_shared``      function  the same server, running and empty when the test begins: the cheapest choice
-``zookeeper_ensemble``    function  a new, empty ensemble of three, a :class:`corral.testing.Ensemble`
-``kafka``                 function  ``host:port`` of a new, empty broker (a str); its ``broker`` controls it
-``kafka_broker``          function  the same broker, a :class:`corral.testing.Broker`
-``kafka_session``         session   ``host:port`` of one broker for the whole run
-``kafka_shared``          function  the same broker, running and empty when the test begins: the cheapest choice
-``kafka_cluster``         function  a new, empty cluster of three brokers, a :class:`corral.testing.Cluster`
-``schema_registry``       function  the URL of a new, empty schema registry on the broker of ``kafka``
-========================  ========  ==========================================================================
+===========================  ========  ==========================================================================
+fixture                      scope     value
+===========================  ========  ==========================================================================
+``zookeeper``                function  ``host:port`` of a new, empty server (a str); its ``server`` controls it
+``zookeeper_server``         function  the same server, a :class:`corral.testing.Server`
+``zookeeper_session``        session   ``host:port`` of one server for the whole run
+``zookeeper_shared``         function  the same server, running and empty when the test begins: the cheapest choice
+``zookeeper_ensemble``       function  a new, empty ensemble of three, a :class:`corral.testing.Ensemble`
+``kafka``                    function  ``host:port`` of a new, empty broker (a str); its ``broker`` controls it
+``kafka_broker``             function  the same broker, a :class:`corral.testing.Broker`
+``kafka_session``            session   ``host:port`` of one broker for the whole run
+``kafka_shared``             function  the same broker, running and empty when the test begins: the cheapest choice
+``kafka_cluster``            function  a new, empty cluster of three brokers, a :class:`corral.testing.Cluster`
+``schema_registry``          function  the URL of a new, empty schema registry on the broker of ``kafka``
+``schema_registry_session``  session   the URL of one registry for the whole run; its ``registry`` controls it
+``schema_registry_shared``   function  the same registry, running and empty when the test begins
+===========================  ========  ==========================================================================
 
 The marker ``zookeeper(...)`` takes the arguments of :class:`corral.testing.Server` for the server of one test, and
 ``zookeeper_ensemble(...)`` those of :class:`corral.testing.Ensemble`, ``kafka(...)`` those of
 :class:`corral.testing.Broker`, and ``kafka_cluster(...)`` those of :class:`corral.testing.Cluster`. The ini options
 ``zookeeper_settings`` (lines ``KEY=VALUE`` as in ``zoo.cfg``) and ``kafka_settings`` (as in ``server.properties``) are
-for all servers and brokers. ``zookeeper_in_process`` and ``kafka_in_process`` decide whether they run in this process.
-Servers are imported when a fixture is first used.
+for all servers and brokers. ``zookeeper_in_process`` and ``kafka_in_process`` decide whether they run in this process;
+the latter also for registries. Servers are imported when a fixture is first used.
 """
 
 from __future__ import annotations
@@ -36,7 +38,7 @@ from corral.testing.plain_imports import prefer_plain_imports
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from corral.testing import Address, Broker, BrokerAddress, Cluster, Ensemble, Server
+    from corral.testing import Address, Broker, BrokerAddress, Cluster, Ensemble, RegistryUrl, Server
     from corral.testing.controlled import ControlledProgram
 
 prefer_plain_imports()
@@ -112,9 +114,10 @@ def kafka(kafka_broker: Broker) -> BrokerAddress:
 
 
 @pytest.fixture
-def schema_registry(kafka_broker: Broker) -> Iterator[str]:
+def schema_registry(request: pytest.FixtureRequest, kafka_broker: Broker) -> Iterator[str]:
     """The URL of a new, empty schema registry for this test, on the broker of the fixture kafka."""
-    with testing.SchemaRegistry(kafka_broker.address) as registry:
+    in_process = _settings(request.config, BROKER_MARKER, _marked(request, BROKER_MARKER))["in_process"]
+    with testing.SchemaRegistry(kafka_broker.address, in_process=in_process) as registry:
         yield registry.url
 
 
@@ -137,6 +140,27 @@ def kafka_shared(kafka_session: BrokerAddress) -> BrokerAddress:
     """The address, host:port, of the broker for the whole run, which is running and empty when the test begins."""
     _empty(kafka_session.broker)
     return kafka_session
+
+
+@pytest.fixture(scope="session")
+def schema_registry_session(request: pytest.FixtureRequest) -> Iterator[RegistryUrl]:
+    """The URL of one schema registry for the whole run.
+
+    It has a broker of its own, so its schemas outlast kafka_shared and the faults that tests give to their brokers.
+    """
+    in_process = request.config.getini(f"{BROKER_MARKER}_in_process")
+    with (
+        testing.Broker(in_process=in_process) as broker,
+        testing.SchemaRegistry(broker.address, in_process=in_process) as registry,
+    ):
+        yield testing.RegistryUrl(registry)
+
+
+@pytest.fixture
+def schema_registry_shared(schema_registry_session: RegistryUrl) -> RegistryUrl:
+    """The URL of the schema registry for the whole run, which is running and empty when the test begins."""
+    schema_registry_session.registry.clear()
+    return schema_registry_session
 
 
 def _empty(program: ControlledProgram[Any]) -> None:

@@ -13,14 +13,16 @@ from corral.system.http.anonymous import Access
 from corral.system.settings.declarations import declarations
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.misspellings import closest_key, printable_key
-from corral.system.settings.providers import read_resolved
+from corral.system.settings.providers import resolve_entries
 from corral.system.settings.registry import DEFAULT_PORT, DEFAULT_TOPIC, RegistrySettings
 from corral.system.settings.sources import entries_of_file, wrong_value
 from corral.system.tls.contexts import PROTOCOLS, TlsSettings
 from corral.system.tls.key_stores import StoreFile
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterable, Mapping, Sequence
+
+    from corral.system.settings.sources import Entry
 
 OPEN_REMEDY: Final = (
     "name a file of users with registry.users or --users;"
@@ -33,9 +35,15 @@ _SWITCH: Final = ("true|false", "true or false")
 _LISTENER: Final = r"(https?)://\[?([^\s,/\[\]]*)\]?:([0-9]{1,5})/?"
 _GUARDS: Final = re.compile(
     r"(authentication|ssl|registry|oauthbearer|listener|confluent\.schema\.registry|confluent\.metadata)\..+"
-    r"|.*(extension\.class(es)?|initializor\.classes)|metadata\.encoder\..*secret|schema\.(providers|validate\.fields)"
+    r"|.*(extension\.class(es)?|initializor\.classes)|schema\.(providers|validate\.fields)"
 )
 """Ignoring one of these would let in more clients or schemas than the file allows, or serve wrong data."""
+_EXTENSION_KEYS: Final = ("resource.extension.class", "schema.registry.resource.extension.class")
+_KEYS_EXTENSION: Final = "io.confluent.dekregistry.DekRegistryResourceExtension"
+_RULES_EXTENSION: Final = "io.confluent.kafka.schemaregistry.rulehandler.RuleSetResourceExtension"
+"""It lets clients add rules. Without it, they are refused."""
+_KEYS_TOPIC: Final = "_dek_registry_keys"
+_TOPIC: Final = (r"[a-z0-9._-]{1,249}", "the name of a topic")
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +62,13 @@ class RegistryConfig:
     has_mutable_modes: bool = True
     may_write: bool = True
     group_id: str = "schema-registry"
+    encoder_setting: str | None = None
+    """Names the setting that asks to decrypt metadata, with its place."""
+    keys_setting: str | None = None
+    """Names the setting that asks to serve the encryption keys in ``keys_topic``, with its place."""
+    keys_topic: str = _KEYS_TOPIC
+    probe_port: int | None = None
+    """A further port, which serves only the probes and the metrics, and without TLS."""
     warnings: tuple[str, ...] = ()
 
     @property
@@ -65,9 +80,24 @@ class RegistryConfig:
         )
 
 
-def read_config(path: Path | None, servers: str | None, options: Mapping[str, Any]) -> RegistryConfig:
-    """``servers`` and ``options``, which are fields of RegistrySettings, win over the file. Raises ConfigError."""
-    file = _File(path)
+def read_config(
+    path: Path | None, servers: str | None, options: Mapping[str, Any], variables: Sequence[Entry] = ()
+) -> RegistryConfig:
+    """Read the configuration. Raises ConfigError.
+
+    ``variables`` win over the file. ``servers`` and ``options``, which are fields of RegistrySettings, win over both.
+    """
+    config, refusals = inspect_config(path, servers, options, variables)
+    if refusals:
+        raise ConfigError("\n".join(map(str, refusals)), *(key for error in refusals for key in error.keys))
+    return config
+
+
+def inspect_config(
+    path: Path | None, servers: str | None, options: Mapping[str, Any], variables: Sequence[Entry] = ()
+) -> tuple[RegistryConfig, list[ConfigError]]:
+    """As :func:`read_config`, but return an error for each key that must not be ignored."""
+    file = _File(path, variables)
     is_https, listener = file.listener()
     http = RegistrySettings(**{**listener, **file.own_settings(), **options})
     if http.users is not None:
@@ -82,24 +112,28 @@ def read_config(path: Path | None, servers: str | None, options: Mapping[str, An
         file.kafka(servers, http.command_config),
         http,
         file.tls() if is_https and http.certificate is None else None,
-        topic=file.take("kafkastore.topic", DEFAULT_TOPIC, r"[a-z0-9._-]{1,249}", "the name of a topic"),
+        topic=file.take("kafkastore.topic", DEFAULT_TOPIC, *_TOPIC),
         replication_factor=int(file.take("kafkastore.topic.replication.factor", "3", *_NUMBER)),
         timeout_s=int(file.take("kafkastore.timeout.ms", "0", *_NUMBER)) / 1000 or _TIMEOUT_S,
         compatibility=level.upper(),
         has_mutable_modes=file.take("mode.mutability", "true", *_SWITCH).lower() == "true",
         may_write=eligibility.lower() == "true",
         group_id=file.take("schema.registry.group.id", "schema-registry"),
+        encoder_setting=file.name_first(("metadata.encoder.secret", "metadata.encoder.old.secret")),
+        keys_setting=file.extensions(),
+        keys_topic=file.take("dek.registry.topic", _KEYS_TOPIC, *_TOPIC),
     )
-    return replace(config, warnings=(*config.kafka.warnings, *file.warnings()))
+    warnings, refusals = file.judge_rest()
+    return replace(config, warnings=(*config.kafka.warnings, *warnings)), refusals
 
 
 class _File:
     """Reading a key removes it, so what is left has no effect."""
 
-    def __init__(self, path: Path | None) -> None:
-        self._path = path
-        self._entries = {entry.name: entry for entry in entries_of_file(path)} if path else {}
-        self._unread = read_resolved(path) if path else {}
+    def __init__(self, path: Path | None, variables: Sequence[Entry]) -> None:
+        self._source = path or ("the variables" if variables else None)
+        self._entries = {entry.name: entry for entry in (*(entries_of_file(path) if path else ()), *variables)}
+        self._unread = resolve_entries(self._entries)
 
     def take(self, key: str, default: str = "", pattern: str = "(?s).*", accepts: str = "") -> str:
         text = self._unread.pop(key, "")
@@ -107,10 +141,24 @@ class _File:
             raise wrong_value(self._entries[key], accepts)
         return text or default
 
+    def name_first(self, keys: Iterable[str]) -> str | None:
+        """Name the first of some keys that has a value, with its place."""
+        return next((f"{self._entries[key].place}: {key}" for key in keys if self._unread.get(key)), None)
+
+    def extensions(self) -> str | None:
+        """Take the extensions of Confluent's stock file. Name the setting if it has the one for encryption keys."""
+        setting = None
+        for key in _EXTENSION_KEYS:
+            classes = set(self._unread.get(key, "").replace(",", " ").split())
+            if classes <= {_KEYS_EXTENSION, _RULES_EXTENSION}:
+                setting = self.name_first([key]) if _KEYS_EXTENSION in classes else setting
+                self.take(key)
+        return setting
+
     def listener(self) -> tuple[bool, dict[str, Any]]:
         # Confluent's registry listens on all addresses unless its file says otherwise.
         port = self.take("port", str(DEFAULT_PORT), "[0-9]{1,5}", "a port")
-        default = f"http://{'' if self._path else '127.0.0.1'}:{port}"
+        default = f"http://{'' if self._source else '127.0.0.1'}:{port}"
         text = self.take("listeners", default, _LISTENER, "one listener, such as http://0.0.0.0:8081")
         ((scheme, host, port),) = re.findall(_LISTENER, text.lower())
         return scheme == "https", {"address": host or "0.0.0.0", "port": int(port)}
@@ -136,14 +184,14 @@ class _File:
         if endpoints and not usable:
             raise ConfigError(f"no bootstrap server has the protocol {protocol}; see kafkastore.security.protocol")
         usable = usable or properties.bootstrap_servers
-        if self._path and not usable:
-            raise ConfigError(f"{self._path}: kafkastore.bootstrap.servers is missing")
+        if self._source and not usable:
+            raise ConfigError(f"{self._source}: kafkastore.bootstrap.servers is missing")
         return replace(properties, bootstrap_servers=usable or "127.0.0.1:9092")
 
     def tls(self) -> TlsSettings:
         key_store = self._store("ssl.keystore")
         if key_store is None:
-            raise ConfigError(f"{self._path}: an https listener needs ssl.keystore.location")
+            raise ConfigError(f"{self._source}: an https listener needs ssl.keystore.location")
         modes = {"none": "none", "requested": "want", "required": "need"}
         former = "required" if self.take("ssl.client.auth", "", *_SWITCH).lower() == "true" else "none"
         mode = self.take("ssl.client.authentication", former, "|".join(modes), "NONE, REQUESTED or REQUIRED")
@@ -165,15 +213,17 @@ class _File:
             else None
         )
 
-    def warnings(self) -> list[str]:
-        warnings = []
+    def judge_rest(self) -> tuple[list[str], list[ConfigError]]:
+        """A warning or an error for each key that was not read."""
+        warnings, refusals = [], []
         for key, text in self._unread.items():
             name = f"{self._entries[key].place}: {printable_key(key)}"
+            meant = closest_key(key, ("authentication.method", "registry.users", "listeners", "kafkastore.topic"), 0.9)
             if _GUARDS.fullmatch(key) and text.lower() not in ("", "none", "false"):
                 remedy = "name a file of users with --users" if key.startswith("authentication.") else "remove it"
-                raise ConfigError(f"{name} would have no effect, which is not safe; {remedy}", key)
-            meant = closest_key(key, ("authentication.method", "registry.users", "listeners", "kafkastore.topic"), 0.9)
-            if meant not in (None, key):
-                raise ConfigError(f"{name} is not known; did you mean {meant}?", key)
-            warnings.append(f"{name} is ignored")
-        return warnings
+                refusals.append(ConfigError(f"{name} would have no effect, which is not safe; {remedy}", key))
+            elif meant not in (None, key):
+                refusals.append(ConfigError(f"{name} is not known; did you mean {meant}?", key))
+            else:
+                warnings.append(f"{name} is ignored")
+        return warnings, refusals

@@ -2,22 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, cast
 
 from corral.registry.registrar import Registrar
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from corral.registry.catalog import Catalog
     from corral.registry.store import Store
 
 
 def offline_registrar(catalog: Catalog, default_level: str) -> Registrar:
-    """A registrar that parses and compares on the caller's thread, and cannot register."""
-
-    async def call(function: Callable[..., Any], *arguments: Any) -> Any:
-        return function(*arguments)
-
-    return Registrar(cast("Store", SimpleNamespace(catalog=catalog)), default_level, call)
+    """A registrar that parses and compares, and cannot register."""
+    return Registrar(cast("Store", SimpleNamespace(catalog=catalog)), default_level, asyncio.to_thread)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.client.errors import ClientError
 from corral.registry.config import OPEN_REMEDY
+from corral.registry.encryption import refuse_encrypted_data
 from corral.registry.formats.parsing import require_libraries
 from corral.registry.http.api import Api
 from corral.registry.http.app import BODY_BYTES_MAX, App
@@ -50,10 +51,11 @@ class RegistryProgram:
         api = Api(config, self._store, functools.partial(asyncio.get_running_loop().run_in_executor, self._parsers))
         http, contexts = config.http, None if config.tls is None else Contexts(config.tls)
         policy = HostPolicy(http.hosts, "--hostname or registry.hosts")
-        app = App(api, self._store, http)
+        self._app = app = App(api, self._store, http)
         self._server = WebServer(
             app, http.certificate, http.key, policy, contexts, body_bytes_max=BODY_BYTES_MAX, refuse=app.refuse
         )
+        self._probes = WebServer(app.serve_probes, policy=policy)
         self._tasks: list[asyncio.Task[object]] = []
 
     @property
@@ -82,16 +84,30 @@ class RegistryProgram:
             raise ConfigError(f"cannot listen on {Address(http.address, http.port or 0)}: {error.strerror}") from None
         if self._listening is not None:
             self._listening(self.url)
-        self._tasks = [asyncio.create_task(self._follow()), asyncio.create_task(self._store.loaded.wait())]
         try:
-            await asyncio.wait(self._tasks, return_when=asyncio.FIRST_COMPLETED)
-        except asyncio.CancelledError:
+            await self._start_probes()
+            await self._load()
+        except (asyncio.CancelledError, ConfigError):
             await self.stop()
             raise
-        if self.failed is not None:
-            await self.stop()
-            raise ConfigError(f"the topic {self._config.topic} cannot be used: {self.failed}")
+        self._app.is_ready = True
         log.info("serving %d schemas of the topic %s", len(self._store.catalog.schemas), self._config.topic)
+
+    async def _start_probes(self) -> None:
+        port = self._config.probe_port
+        if port is not None and port != self._server.port:
+            try:
+                await self._probes.start("0.0.0.0" if self._config.http.address in ANY_ADDRESSES else "127.0.0.1", port)
+            except OSError as error:
+                # Containers that share a network cannot all have the port of the image's health check.
+                log.warning("the probes are not served on port %d: %s", port, error.strerror)
+
+    async def _load(self) -> None:
+        self._tasks = [asyncio.create_task(self._follow()), asyncio.create_task(self._store.loaded.wait())]
+        await asyncio.wait(self._tasks, return_when=asyncio.FIRST_COMPLETED)
+        if self.failed is not None:
+            raise ConfigError(f"the topic {self._config.topic} cannot be used: {self.failed}")
+        await refuse_encrypted_data(self._config, self._store.catalog)
 
     async def _follow(self) -> None:
         try:
@@ -102,11 +118,14 @@ class RegistryProgram:
             self.failed = error
             self.stopped.set()
 
-    async def stop(self) -> None:
-        """Close all connections."""
-        await self._server.stop()
+    async def _stop_following(self) -> None:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    async def stop(self) -> None:
+        """Close all connections."""
+        await asyncio.gather(self._server.stop(), self._probes.stop())
+        await self._stop_following()
         self._parsers.shutdown(wait=False, cancel_futures=True)
         self.stopped.set()

@@ -31,11 +31,16 @@ _NEEDS_NEW_EPOCH: Final = {
 }
 
 
+def transactional_id_of(topic: str) -> str:
+    """The transactional id of all instances on a topic."""
+    return f"corral-registry-{topic}"
+
+
 class Writer(TransactionalProducer):
     """Methods raise ClientError. A transaction that does not commit leaves it closed."""
 
     def __init__(self, client: KafkaClient, partition: TopicPartition) -> None:
-        super().__init__(client, f"corral-registry-{partition.topic}", _TRANSACTION_TIMEOUT_MS)
+        super().__init__(client, transactional_id_of(partition.topic), _TRANSACTION_TIMEOUT_MS)
         self.is_open = False
         self._partition = partition
 

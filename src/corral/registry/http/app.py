@@ -45,6 +45,8 @@ class App:
 
     def __init__(self, api: Api, store: Store, settings: RegistrySettings) -> None:
         """Raises ConfigError."""
+        self.is_ready = False
+        """Set once the topic is read, and nothing in it stops the start."""
         self._api = api
         self._store = store
         self._auth = None if settings.users is None else BasicAuth(UsersFile(settings.users))
@@ -60,6 +62,13 @@ class App:
             response = _describe(error)
         self._responses[response.status_code] += 1
         await response(scope, receive, send)
+
+    async def serve_probes(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """An ASGI application without the API."""
+        if scope["path"] in PROBE_PATHS:
+            await self(scope, receive, send)
+        else:
+            await _describe(RegistryError(Code.NO_ROUTE, "This port serves only probes"))(scope, receive, send)
 
     def refuse(self, status: int, reason: str) -> Response:
         """The response to a body that the web server refuses."""
@@ -92,7 +101,7 @@ class App:
         if path == "/metrics":
             return Response(render(self._metrics()), media_type=CONTENT_TYPE)
         # It stays ready without the brokers, because it still serves the schemas that it knows.
-        if path == "/readyz" and not self._store.loaded.is_set():
+        if path == "/readyz" and not self.is_ready:
             raise RegistryError(Code.NOT_READY, "The registry has not read its topic yet")
         return Response("ok\n", media_type="text/plain")
 

@@ -199,7 +199,11 @@ def _find_class(
 
 def read_resolved(path: Path, environment: Mapping[str, str] = os.environ) -> dict[str, str]:
     """The properties of a Kafka client in a file, with references resolved. Raises ConfigError."""
-    entries: dict[str, Entry] = {entry.name: entry for entry in entries_of_file(path)}
+    return resolve_entries({entry.name: entry for entry in entries_of_file(path)}, environment)
+
+
+def resolve_entries(entries: Mapping[str, Entry], environment: Mapping[str, str] = os.environ) -> dict[str, str]:
+    """The values of properties by their names, with references resolved. Raises ConfigError."""
     texts = {name: entry.text for name, entry in entries.items()}
     flags = {flag.name: flag.text for flag in entries_of_flags(environment, ("KAFKA_OPTS",))}
     try:

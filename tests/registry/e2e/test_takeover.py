@@ -19,6 +19,7 @@ from corral.schemas.registry import register
 from corral.system.settings.errors import ConfigError
 from corral.testing import SchemaRegistry, StartError
 from tests.support.quorum.ensembles import free_ports
+from tests.support.waiting import wait_until
 
 KEYS = "_dek_registry_keys"
 SECRET = "metadata.encoder.secret=REPLACE_ME_WITH_HIGH_ENTROPY_STRING"
@@ -40,10 +41,10 @@ def version(subject, number, schema_id, **fields):
     return key, schema_id and {"id": schema_id, "schema": '"int"', **fields}
 
 
-def check(*words, status):
+def check(*words, status=None):
     result = CliRunner().invoke(corral, ["registry", "--check", *map(str, words)], catch_exceptions=False)
-    assert result.exit_code == status, result.output
-    return result.stdout
+    assert status in (None, result.exit_code), result.output
+    return result.output
 
 
 def test_the_stock_file_starts_unless_something_is_encrypted(kafka, tmp_path):
@@ -122,6 +123,19 @@ def test_the_check_knows_what_the_cluster_needs(kafka):
     output = check("-b", kafka, "--schemas-topic", "schemas", status=1)
     assert "retention would delete" in output
     assert "transaction.state.log.replication.factor=3 brokers, and 1 run" in output
+
+
+@pytest.mark.kafka(authorizer_class_name="kafka.security.authorizer.AclAuthorizer", allow_everyone_if_no_acl_found=True)
+def test_the_check_knows_what_the_user_may_not_do(kafka):
+    def reserve(*resource):
+        words = ["acl", "add", "--allow-principal", "User:other", "--operation", "All", *resource, "-b", kafka]
+        assert CliRunner().invoke(corral, words).exit_code == 0
+
+    write(kafka, "_schemas", version("s", 1, 1))
+    reserve("--transactional-id", "corral-registry-_schemas")
+    wait_until(lambda: "lacks the ACL Write on the transactional id" in check("-b", kafka))
+    reserve("--topic", "_schemas")
+    wait_until(lambda: "Error: cannot read _schemas" in check("-b", kafka))
 
 
 def test_variables_of_images():

@@ -13,7 +13,7 @@ from corral.system.http.users import Role, make_user
 from corral.system.settings.redaction import redact_url
 from corral.testing import SchemaRegistry
 from corral.testing.ports import hold_free_port
-from tests.support.certificates import stranger, write_pem, write_trust
+from tests.support.certificates import HOSTS, authority, stranger, write_pem, write_trust
 
 
 def schema(*words, status=0):
@@ -147,3 +147,16 @@ def test_a_client_setting_takes_effect_or_is_refused(lines, reason, tmp_path):
     with pytest.raises(SchemaError, match=reason) as caught:
         check_registry("client", tmp_path)
     assert "hush" not in str(caught.value)
+
+
+def test_pem_files_are_renewed_once_both_are_new(kafka, tmp_path):
+    old, new = (signer.issue("CN=registry", HOSTS) for signer in (authority(), stranger()))
+    (certificate := tmp_path / "certificate").write_bytes(old.certificate_pem)
+    (key := tmp_path / "key").write_bytes(old.key_pem)
+    (server := tmp_path / "server").write_text(f"registry.certificate={certificate}\nregistry.key={key}")
+    with SchemaRegistry(kafka, properties=server) as registry:
+        (client := tmp_path / "client").write_text(f"url={registry.url}\nssl.ca.location={tmp_path / 'ca.pem'}")
+        for file, content, signer in ((certificate, new.certificate_pem, authority()), (key, new.key_pem, stranger())):
+            file.write_bytes(content)
+            write_trust(tmp_path / "ca.pem", signer)
+            assert list_subjects(str(client)) == []

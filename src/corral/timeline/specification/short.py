@@ -324,7 +324,9 @@ def _read_format(whole: Fields, folder: Path) -> Format:
     elif kind != "json" or "registry" in given:
         if "registry" in given:
             address = given.take("registry", str)
-            options["registry"] = address if "://" in address else str((folder / address).absolute())
+            # A URL that lacks its scheme must not become a path, in which messages would show its password.
+            is_path = ":" not in address and "@" not in address
+            options["registry"] = str((folder / address).absolute()) if is_path else address
             options["skips_unknown"] = given.take("skip_unknown_schemas", bool, False)
             given.take("changes", bool, False)
         else:

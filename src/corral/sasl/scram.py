@@ -136,12 +136,23 @@ class ScramServer:
 class ScramClient:
     """See :class:`~corral.sasl.exchange.ClientExchange`."""
 
-    def __init__(self, mechanism: str, user: str, password: str, nonce: str, *, is_token: bool = False) -> None:
+    def __init__(
+        self,
+        mechanism: str,
+        user: str,
+        password: str,
+        nonce: str,
+        *,
+        is_token: bool = False,
+        salter: Callable[[str, str, bytes, int], bytes] = salt_password,
+    ) -> None:
         """``nonce`` is printable text without commas that nobody can guess.
 
-        With ``is_token``, user and password are the id and the HMAC of a delegation token (KIP-48).
+        With ``is_token``, user and password are the id and the HMAC of a delegation token (KIP-48). ``salter``
+        replaces :func:`salt_password`.
         """
         self.is_done = False
+        self._salter = salter
         self._mechanism = mechanism
         self._password = password
         self._nonce = nonce
@@ -174,7 +185,7 @@ class ScramClient:
         if iterations < ITERATIONS_MIN:
             raise AuthenticationError(f"the server asks for {iterations} iterations, which protect no password")
         digest = HASHES[self._mechanism]
-        salted = salt_password(self._mechanism, self._password, salt, iterations)
+        salted = self._salter(self._mechanism, self._password, salt, iterations)
         credential = ScramCredential.of_salted(self._mechanism, salted, salt, iterations)
         without_proof = f"c={base64.b64encode(_NO_BINDING.encode()).decode()},r={nonce}"
         said = f"{self._first},{challenge},{without_proof}".encode()

@@ -5,8 +5,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.admin.topics import NewTopic, create_topics
+from corral.kafka.client.errors import UnsupportedError
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.protocol.messages.cluster import MetadataRequest, MetadataRequestTopic, MetadataResponse
+from corral.kafka.protocol.messages.cluster import (
+    DescribeClusterRequest,
+    DescribeClusterResponse,
+    MetadataRequest,
+    MetadataRequestTopic,
+    MetadataResponse,
+)
 from corral.kafka.protocol.messages.transactions import EndTxnRequest, EndTxnResponse
 from corral.kafka.security.acls import Operation
 
@@ -51,6 +58,16 @@ async def describe_topic_operations(client: KafkaClient, names: Iterable[str]) -
             else TopicOperations(topic.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, allowed)
         )
     return found
+
+
+async def may_alter_cluster(client: KafkaClient) -> bool:
+    """Whether the user may change ACLs and passwords. True if the broker is older than Kafka 2.8, and does not tell."""
+    request = DescribeClusterRequest(include_cluster_authorized_operations=True)
+    try:
+        bits = (await client.request_controller(request, DescribeClusterResponse)).cluster_authorized_operations
+    except UnsupportedError:
+        return True
+    return bits < 0 or bool(bits >> Operation.ALTER & 1)
 
 
 async def may_create_topic(client: KafkaClient, name: str) -> bool:

@@ -1,0 +1,137 @@
+"""Set and verify the SCRAM passwords of many users. Brokers do not return a hash, so only a login can verify one."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import secrets
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.kdf.pbkdf2 import PBKDF2HMAC
+
+from corral.kafka.admin.results import outcome, scatter, to_controller
+from corral.kafka.client.errors import ClientError, check
+from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages.security import (
+    AlterUserScramCredentialsRequest,
+    AlterUserScramCredentialsResponse,
+    SaslAuthenticateRequest,
+    SaslAuthenticateResponse,
+    SaslHandshakeRequest,
+    SaslHandshakeResponse,
+    ScramCredentialUpsertion,
+)
+from corral.kafka.security.scram import MECHANISMS
+from corral.sasl.exchange import AuthenticationError
+from corral.sasl.scram import HASHES, ITERATIONS_MIN, ScramClient
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from corral.kafka.admin.results import Results
+    from corral.kafka.client.client import KafkaClient
+    from corral.kafka.client.connection import BrokerConnection
+    from corral.system.net.address import Address
+
+_ALGORITHMS: Final = {"sha256": hashes.SHA256(), "sha512": hashes.SHA512()}
+_SALT_BYTES: Final = 32
+_LOGINS_AT_ONCE: Final = 16
+"""Enough to hide round trips, and the 100 ms by which brokers delay a refusal."""
+
+
+class NewPassword(NamedTuple):
+    """What a credential is made from."""
+
+    text: str
+    iterations: int = ITERATIONS_MIN
+
+
+def _salt_password(mechanism: str, password: str, salt: bytes, iterations: int) -> bytes:
+    """The result of ``corral.sasl.scram.salt_password``, in half of the time that hashlib takes with OpenSSL 3.0."""
+    algorithm = _ALGORITHMS[HASHES[mechanism]]
+    return PBKDF2HMAC(algorithm, algorithm.digest_size, salt, iterations).derive(password.encode())
+
+
+async def set_passwords(
+    client: KafkaClient, mechanism: str, passwords: Mapping[str, NewPassword]
+) -> Results[str, None]:
+    """Create or replace the credentials of users for one mechanism. The broker gets only salted hashes."""
+    number = next(number for number, name in MECHANISMS.items() if name == mechanism)
+
+    def upsertion(user: str) -> ScramCredentialUpsertion:
+        salt, (text, iterations) = secrets.token_bytes(_SALT_BYTES), passwords[user]
+        salted = _salt_password(mechanism, text, salt, iterations)
+        return ScramCredentialUpsertion(
+            name=user, mechanism=number, iterations=iterations, salt=salt, salted_password=salted
+        )
+
+    async def send(connection: BrokerConnection, users: list[str]) -> dict[str, ClientError | None]:
+        upsertions = await asyncio.gather(*(asyncio.to_thread(upsertion, user) for user in users))
+        request = AlterUserScramCredentialsRequest(upsertions=upsertions)
+        rows = (await connection.request(request, AlterUserScramCredentialsResponse)).results
+        return {row.user: outcome(None, row.error_code, row.error_message) for row in rows}
+
+    return await scatter(client, passwords, to_controller(client), send, weigh=lambda _: 1)
+
+
+async def _choose(connection: BrokerConnection, mechanism: str) -> int:
+    return (await connection.request(SaslHandshakeRequest(mechanism=mechanism), SaslHandshakeResponse)).error_code
+
+
+async def offers_mechanism(anonymous: KafkaClient, address: Address, mechanism: str) -> bool:
+    """Whether a listener takes logins with a mechanism. ``anonymous`` is a client without SASL. Raises ClientError."""
+    connection = await anonymous.open(address)
+    try:
+        return await _choose(connection, mechanism) == ErrorCode.NONE
+    finally:
+        connection.close()
+
+
+async def verify_passwords(
+    anonymous: KafkaClient,
+    address: Address,
+    mechanism: str,
+    passwords: Mapping[str, str],
+    advance: Callable[[int], None] = lambda _: None,
+) -> dict[str, bool]:
+    """Whether each user can log in at a listener. ``anonymous`` is a client without SASL. Raises ClientError."""
+    waiting, accepted = iter(passwords), {}
+
+    async def log_in(user: str) -> bool:
+        exchange = ScramClient(mechanism, user, passwords[user], secrets.token_hex(20), salter=_salt_password)
+        connection = await anonymous.open(address)
+        try:
+            check(await _choose(connection, mechanism))
+            first = await _step(connection, exchange.answer(b""))
+            # The hash takes milliseconds, and does not hold the GIL.
+            last = None if first is None else await _step(connection, await asyncio.to_thread(exchange.answer, first))
+            if last is not None:
+                exchange.answer(last)
+            return exchange.is_done
+        except AuthenticationError as error:
+            raise ClientError(f"cannot verify the password of {user} at {address}: {error}") from None
+        finally:
+            connection.close()
+
+    async def work() -> None:
+        for user in waiting:
+            accepted[user] = await anonymous.retry(functools.partial(log_in, user))
+            advance(1)
+
+    try:
+        async with asyncio.TaskGroup() as group:
+            for _ in range(_LOGINS_AT_ONCE):
+                group.create_task(work())
+    except* ClientError as errors:
+        raise errors.exceptions[0] from None
+    return accepted
+
+
+async def _step(connection: BrokerConnection, token: bytes) -> bytes | None:
+    """The broker's next message; None if it refuses the login."""
+    response = await connection.request(SaslAuthenticateRequest(auth_bytes=token), SaslAuthenticateResponse)
+    if response.error_code == ErrorCode.SASL_AUTHENTICATION_FAILED:
+        return None
+    check(response.error_code, response.error_message)
+    return response.auth_bytes

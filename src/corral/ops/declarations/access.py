@@ -1,0 +1,134 @@
+"""Keeps a plan from locking out its caller or the brokers. It does no I/O."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from corral.kafka.security.acls import EVERYTHING, AclTable, Operation, ResourceType
+from corral.kafka.security.authorizer import Authorizer, AuthorizerSettings
+from corral.ops.declarations.model import USER_PREFIX
+from corral.sasl.scram import HASHES
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Sequence
+
+    from corral.kafka.admin.acls import AclBinding
+    from corral.kafka.client.properties import ClientProperties
+    from corral.ops.declarations.state import BrokerSettings
+
+_MECHANISM_KEYS: Final = ("sasl.mechanism.inter.broker.protocol", "sasl.mechanism.controller.protocol")
+_OPEN: Final = "allow.everyone.if.no.acl.found"
+_OTHER_HOST: Final = "192.0.2.0"
+"""Stands for the hosts that no ACL names."""
+
+
+def caller_name(properties: ClientProperties) -> str | None:
+    """The user of a client. None if only the brokers know, as with a certificate, a token or Kerberos."""
+    sasl = properties.sasl_settings
+    if sasl is None:
+        return None if properties.has_credentials else "ANONYMOUS"
+    return sasl.options["username"] if sasl.mechanism in ("PLAIN", *HASHES) and not sasl.is_delegation_token else None
+
+
+class _Client(NamedTuple):
+    principal: str
+    client_host: str
+
+
+class _ClusterRights:
+    """What ACLs allow with the cluster itself."""
+
+    def __init__(self, acls: Iterable[AclBinding]) -> None:
+        self.acls = [binding for binding in acls if binding.pattern.resource_type == ResourceType.CLUSTER]
+        table = AclTable()
+        for pattern, entry in self.acls:
+            table.replace(pattern, (*table[pattern], entry))
+        self._authorizer = Authorizer(AuthorizerSettings(), table)
+        self._hosts: dict[str, set[str]] = {}
+        for _, entry in self.acls:
+            host = _OTHER_HOST if entry.host == EVERYTHING else entry.host.partition("/")[0]
+            self._hosts.setdefault(entry.principal.removeprefix(USER_PREFIX), set()).add(host)
+
+    @property
+    def users(self) -> Collection[str]:
+        return self._hosts.keys()
+
+    def hosts(self, user: str) -> set[str]:
+        """One address for each host or range in the ACLs of a user."""
+        return self._hosts.get(user, set()) | self._hosts.get(EVERYTHING, set())
+
+    def allows(self, user: str, host: str, operation: Operation) -> bool:
+        return self._authorizer.allows(_Client(USER_PREFIX + user, host), operation, ResourceType.CLUSTER)
+
+    def names(self, user: str, operation: Operation) -> bool:
+        """Whether a user with its own ACLs for the cluster may do an operation from some host."""
+        return any(self.allows(user, host, operation) for host in self._hosts.get(user, ()))
+
+
+class Access:
+    """What is known about the users that the caller and the brokers depend on.
+
+    No request tells as which user the brokers log in. That user is a super user or has ClusterAction, unless the
+    cluster is open to all. Apache's brokers do not show their super users either.
+    """
+
+    def __init__(
+        self, caller: str | None, brokers: Sequence[BrokerSettings], acls: Sequence[AclBinding] | None
+    ) -> None:
+        self.caller = caller
+        self._before = _ClusterRights(acls or ())
+        self._with_acls = {entry.principal.removeprefix(USER_PREFIX) for _, entry in acls or ()}
+        listed = (name.strip() for broker in brokers for name in (broker.get("super.users") or "").split(";"))
+        self._super_users = {name.removeprefix(USER_PREFIX) for name in listed if name}
+        self._may_be_open = not brokers or any((each.get(_OPEN, "false") or "").lower() != "false" for each in brokers)
+        self._brokers_use_scram = not brokers or any(
+            broker.get(key) in HASHES for broker in brokers for key in _MECHANISM_KEYS
+        )
+        self._knows_brokers = acls is not None and bool(self._super_users) and not self._may_be_open
+
+    def _is_privileged(self, user: str) -> bool:
+        return user in self._super_users or self._before.names(user, Operation.CLUSTER_ACTION)
+
+    def password_risk(self, user: str) -> str | None:
+        """Why another password for a user needs confirmation."""
+        if self._brokers_use_scram and self._is_privileged(user):
+            return "the brokers may log in as this user, and would then be locked out"
+        return None
+
+    def may_be_broker(self, user: str) -> bool:
+        """Whether nothing shows that the brokers do not log in with a user's password."""
+        return self._brokers_use_scram and not self._knows_brokers and user not in self._with_acls
+
+    def why_needed(self, user: str, *, has_password: bool) -> str | None:
+        """Why an undeclared user is not pruned; None if it may be."""
+        if user == self.caller:
+            return "this command logs in as it"
+        if user == EVERYTHING:
+            return "its ACLs are for all users"
+        if self._is_privileged(user):
+            return "it has the rights of a broker"
+        if self.caller is None and self._before.names(user, Operation.ALTER):
+            return "this command may log in as it"
+        return "the brokers may log in as it" if has_password and self.may_be_broker(user) else None
+
+    def check_acls(self, added: Iterable[AclBinding], removed: Iterable[AclBinding]) -> tuple[list[str], str | None]:
+        """The reasons to refuse changes of ACLs, and a reason to ask for confirmation."""
+        before, after = self._before, _ClusterRights({*self._before.acls, *added} - set(removed))
+
+        def loses(user: str, operation: Operation) -> bool:
+            return user not in self._super_users and any(
+                before.allows(user, host, operation) and not after.allows(user, host, operation)
+                for host in before.hosts(user) | after.hosts(user)
+            )
+
+        refusals, risk = [], None
+        if self.caller is not None and loses(self.caller, Operation.ALTER):
+            refusals.append(f"user {self.caller} would lose Alter on the cluster, and this command logs in as it")
+        for user in sorted({*before.users, *after.users}):
+            if loses(user, Operation.CLUSTER_ACTION):
+                risk = f"user {user} loses ClusterAction, so brokers that log in as it are locked out"
+            elif self.caller is None and loses(user, Operation.ALTER):
+                risk = f"user {user} loses Alter on the cluster, and this command may log in as it"
+        if after.acls and not before.acls and self._may_be_open:
+            risk = f"with {_OPEN}, the first ACL for the cluster locks out other brokers and admins but super users"
+        return refusals, risk

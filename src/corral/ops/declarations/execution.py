@@ -1,0 +1,125 @@
+"""The steps that carry a plan out, in an order in which each interruption leaves a safe cluster."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from corral.kafka.admin.acls import create_acls, delete_acls
+from corral.kafka.admin.configs import ConfigResource, ConfigType, alter_configs
+from corral.kafka.admin.passwords import NewPassword, set_passwords
+from corral.kafka.admin.quotas import alter_quotas
+from corral.kafka.admin.results import Results
+from corral.kafka.admin.topics import create_partitions, create_topics, delete_topics
+from corral.kafka.admin.users import delete_password
+from corral.kafka.client.errors import ClientError
+from corral.kafka.security.acls import Filter, Permission
+from corral.ops.declarations.model import MECHANISM
+from corral.ops.declarations.planner import by_count
+from corral.ops.declarations.user_plan import as_rules
+from corral.sasl.scram import ITERATIONS_MIN
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterator, Mapping
+
+    from corral.kafka.admin.acls import AclBinding
+    from corral.kafka.client.client import KafkaClient
+    from corral.ops.declarations.plan import Plan
+
+_AT_ONCE: Final = 200
+"""Items in one request. A broker with a slow disk must open the logs of that many topics within the timeout."""
+
+
+class Step(NamedTuple):
+    """Changes of one kind."""
+
+    doing: str
+    operation: Callable[[KafkaClient, Any], Awaitable[Results[Any, Any]]]
+    """Takes some of the items."""
+    items: Mapping[Any, Any]
+    describe: Callable[[Any], str] = str
+    """Names the key of an item in a message."""
+
+
+class Reassignment(NamedTuple):
+    """A step that gives topics another number of replicas. It takes as long as copying their records."""
+
+    topics: list[str]
+    replicas: int
+
+
+def steps(plan: Plan) -> list[Step | Reassignment]:
+    """The steps that have something to do.
+
+    A user gets its password after its limits, and an ACL that denies is there as long as one that allows. Replicas are
+    added before ``min.insync.replicas`` rises, and removed after it falls. What cannot be undone comes last.
+    """
+
+    def acls(bindings: list[AclBinding], permission: Permission) -> dict[AclBinding, None]:
+        return {binding: None for binding in bindings if binding.entry.permission == permission}
+
+    def credentials(passwords: Mapping[str, str]) -> dict[str, NewPassword]:
+        return {name: NewPassword(text, plan.iterations.get(name, ITERATIONS_MIN)) for name, text in passwords.items()}
+
+    def reassignments(counts: Mapping[str, int]) -> Iterator[Reassignment]:
+        return (Reassignment(names, count) for count, names in by_count(counts).items())
+
+    quotas = {(("user", name),): changes for name, changes in plan.quotas.items()}
+    settings = {ConfigResource(ConfigType.TOPIC, name): changes for name, changes in plan.settings.items()}
+    ordered: list[Step | Reassignment] = [
+        # First, because brokers cannot validate ACLs.
+        Step("Adding ACLs that deny", create_acls, acls(plan.added_acls, Permission.DENY), _describe_acl),
+        Step("Adding ACLs", create_acls, acls(plan.added_acls, Permission.ALLOW), _describe_acl),
+        Step("Creating topics", create_topics, plan.new_topics),
+        Step("Changing quotas", alter_quotas, quotas, lambda entity: entity[0][1]),
+        Step("Setting passwords", _set_passwords, credentials(plan.passwords | plan.unverified_passwords)),
+        Step("Renewing the checksum of unchanged passwords", _set_passwords, credentials(plan.renewed_passwords)),
+        *reassignments(plan.more_replicas),
+        Step("Changing settings", alter_configs, settings),
+        *reassignments(plan.fewer_replicas),
+        Step("Adding partitions", create_partitions, plan.partitions),
+        Step("Deleting passwords", _delete_passwords, dict.fromkeys(plan.deleted_passwords), lambda pair: pair[0]),
+        Step("Removing ACLs", _delete_acls, acls(plan.removed_acls, Permission.ALLOW), _describe_acl),
+        Step("Removing ACLs that deny", _delete_acls, acls(plan.removed_acls, Permission.DENY), _describe_acl),
+        Step("Deleting topics", delete_topics, plan.deleted_topics),
+    ]
+    return [step for step in ordered if isinstance(step, Reassignment) or step.items]
+
+
+async def run_step(client: KafkaClient, step: Step, advance: Callable[[int], None]) -> tuple[int, list[str]]:
+    """Make the changes of a step until a request has errors. Returns how many were made, and the errors."""
+    items, done = list(step.items.items()), 0
+    for start in range(0, len(items), _AT_ONCE):
+        try:
+            values, errors = (await step.operation(client, dict(items[start : start + _AT_ONCE]))).split()
+        except ClientError as error:
+            return done, [str(error)]
+        done += len(values)
+        advance(len(values))
+        if errors:
+            return done, [f"{step.describe(key)}: {error}" for key, error in errors.items()]
+    return done, []
+
+
+def _describe_acl(binding: AclBinding) -> str:
+    return f"{binding.entry.principal}: {as_rules([binding])[0]}"
+
+
+async def _set_passwords(client: KafkaClient, passwords: Mapping[str, NewPassword]) -> Results[str, None]:
+    return await set_passwords(client, MECHANISM, passwords)
+
+
+async def _delete_passwords(client: KafkaClient, pairs: Mapping[tuple[str, str], None]) -> Results[Any, None]:
+    outcomes: dict[tuple[str, str], ClientError | None] = {}
+    for pair in pairs:
+        try:
+            await delete_password(client, *pair)
+        except ClientError as error:
+            return Results({**outcomes, pair: error})
+        outcomes[pair] = None
+    return Results(outcomes)
+
+
+async def _delete_acls(client: KafkaClient, bindings: Mapping[AclBinding, None]) -> Results[AclBinding, None]:
+    filters = {Filter(*binding.pattern, *binding.entry): binding for binding in bindings}
+    _, errors = (await delete_acls(client, filters)).split()
+    return Results({binding: errors.get(wanted) for wanted, binding in filters.items()})

@@ -1,0 +1,102 @@
+"""A plan: the changes that make a cluster match the files, and what speaks against them."""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from corral.kafka.admin.acls import AclBinding
+    from corral.kafka.admin.topics import NewTopic
+
+PRUNABLE: Final = ("settings", "acls", "quotas", "users", "topics")
+_NAMES_SHOWN: Final = 5
+
+
+class Policy(NamedTuple):
+    """What the caller has asked for."""
+
+    prunes: frozenset[str] = frozenset()
+    """Some of :data:`PRUNABLE`."""
+    kept: tuple[str, ...] = ()
+    """Shell patterns for undeclared topics and users that stay."""
+    keeps_passwords: bool = False
+
+    def keeps(self, name: str) -> bool:
+        """Whether a name matches one of the patterns."""
+        return any(fnmatchcase(name, pattern) for pattern in self.kept)
+
+
+class Action(enum.Enum):
+    """What a line of the plan does, with its sign."""
+
+    ADD = "+"
+    CHANGE = "~"
+    REMOVE = "-"
+    KEEP = "?"
+    """A declared topic or user has more than its declaration, and pruning was not asked for."""
+
+
+class Change(NamedTuple):
+    """A line of the plan. It never has a password."""
+
+    action: Action
+    kind: str
+    """``topic`` or ``user``."""
+    name: str
+    text: str
+    risk: str | None = None
+    """Why it needs confirmation."""
+    warning: str | None = None
+
+
+@dataclass(slots=True)
+class Plan:
+    """The lines for the user, and the same changes as brokers take them."""
+
+    lines: list[Change] = field(default_factory=list)
+    refusals: list[str] = field(default_factory=list)
+    """Differences that cannot be removed."""
+    errors: list[str] = field(default_factory=list)
+    """What could not be compared."""
+    notes: list[str] = field(default_factory=list)
+    is_complete: bool = True
+    """False if there may be differences that the caller cannot see."""
+
+    new_topics: dict[str, NewTopic] = field(default_factory=dict)
+    settings: dict[str, dict[str, str | None]] = field(default_factory=dict)
+    partitions: dict[str, int] = field(default_factory=dict)
+    more_replicas: dict[str, int] = field(default_factory=dict)
+    fewer_replicas: dict[str, int] = field(default_factory=dict)
+    deleted_topics: dict[str, bytes] = field(default_factory=dict)
+    """With their ids, so that a plan for a topic that was created again is another plan."""
+    added_acls: list[AclBinding] = field(default_factory=list)
+    removed_acls: list[AclBinding] = field(default_factory=list)
+    quotas: dict[str, dict[str, float | None]] = field(default_factory=dict)
+    passwords: dict[str, str] = field(default_factory=dict, repr=False)
+    unverified_passwords: dict[str, str] = field(default_factory=dict, repr=False)
+    """They may be right already. Setting them again is the only way to be sure."""
+    renewed_passwords: dict[str, str] = field(default_factory=dict, repr=False)
+    """They are right, but share a checksum with a password that is set."""
+    iterations: dict[str, int] = field(default_factory=dict)
+    """For the credentials that are a part of a checksum."""
+    deleted_passwords: list[tuple[str, str]] = field(default_factory=list)
+    """Users and mechanisms."""
+
+    @property
+    def changes(self) -> list[Change]:
+        return [line for line in self.lines if line.action is not Action.KEEP]
+
+    def add_extra(self, kind: str, name: str, text: str, prunable: str) -> None:
+        """Add the line for something that stays although the declaration lacks it."""
+        self.lines.append(Change(Action.KEEP, kind, name, f"{text} is not declared; --prune {prunable} removes it"))
+
+
+def some_names(names: Collection[str]) -> str:
+    """The first names of a list for a message, and how many follow."""
+    more = f" and {len(names) - _NAMES_SHOWN} more" if len(names) > _NAMES_SHOWN else ""
+    return ", ".join(list(names)[:_NAMES_SHOWN]) + more

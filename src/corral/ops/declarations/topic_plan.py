@@ -1,0 +1,190 @@
+"""Plans the changes of topics. It does no I/O."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.admin.topics import NewTopic
+from corral.kafka.copying.topic_settings import NOT_COPIED
+from corral.ops.declarations.data_loss import broker_default, find_loss, has_policy
+from corral.ops.declarations.fields import parse_decimal
+from corral.ops.declarations.plan import Action, Change, some_names
+from corral.ops.reporter import counted
+from corral.system.settings.redaction import redact_value
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from corral.kafka.admin.configs import ConfigEntry
+    from corral.ops.declarations.model import Declarations, Topic
+    from corral.ops.declarations.plan import Plan, Policy
+    from corral.ops.declarations.state import BrokerSettings, TopicsState
+
+_OF_BROKERS: Final = ("__consumer_offsets", "__transaction_state", "__share_group_state", "__remote_log_metadata")
+"""A key's partition in these topics follows from their number of partitions, and brokers create them when needed."""
+_INTERNAL: Final = re.compile(
+    r"^_|^strimzi\.cruisecontrol\.|(^|\.)heartbeats$|\.internal$"
+    r"|-(changelog|repartition|subscription-(registration|response)-topic)$"
+    r"|(connect|mirrormaker).*[-_.](configs?|offsets?|status(es)?)$"
+)
+"""The usual names of the topics that brokers, registries, Cruise Control, MirrorMaker, Streams and Connect create."""
+_MIN_ISR: Final = "min.insync.replicas"
+
+
+def own_settings(entries: Mapping[str, ConfigEntry]) -> dict[str, str | None]:
+    """The settings that were given to a topic, without those that a reassignment or a move keeps there for a while."""
+    return {key: entry.value for key, entry in entries.items() if entry.is_own and key not in NOT_COPIED}
+
+
+def plan_topics(
+    plan: Plan, declared: Declarations, state: TopicsState, brokers: Sequence[BrokerSettings], policy: Policy
+) -> None:
+    """Add the changes of topics to a plan."""
+    similar = {name.replace(".", "_"): name for name in state.cluster.topics}
+    for name, topic in declared.topics.items():
+        if name in state.errors:
+            plan.errors.append(topic.problem(f"cannot read it: {state.errors[name]}"))
+        elif name in state.cluster.topics:
+            _plan_partitions(plan, topic, state)
+            _plan_replicas(plan, topic, state)
+            _plan_settings(plan, topic, state, brokers, policy)
+        elif name in _OF_BROKERS:
+            plan.notes.append(topic.problem("it is not created, because the brokers create it when they need it"))
+        elif (other := similar.setdefault(name.replace(".", "_"), name)) != name:
+            plan.refusals.append(topic.problem(f"it collides with {other}, because metrics do not tell . from _"))
+        else:
+            _plan_creation(plan, topic)
+    if "topics" in policy.prunes:
+        _plan_deletions(plan, declared, state, policy)
+
+
+def _plan_creation(plan: Plan, topic: Topic) -> None:
+    plan.new_topics[topic.name] = NewTopic(topic.partitions or -1, topic.replicas or -1, topic.settings)
+    counts = [
+        counted(count, noun) for count, noun in ((topic.partitions, "partition"), (topic.replicas, "replica")) if count
+    ]
+    parts = [*counts, *(f"{key}={redact_value(key, value)}" for key, value in topic.settings.items())]
+    text = f"create with {', '.join(parts) or 'the defaults of the brokers'}"
+    warning = _check_min_isr(topic.settings.get(_MIN_ISR), topic.replicas)
+    plan.lines.append(Change(Action.ADD, "topic", topic.name, text, warning=warning))
+
+
+def _check_min_isr(min_isr: str | None, replicas: int | None) -> str | None:
+    if replicas and (parse_decimal(min_isr or "") or 0) > replicas:
+        return f"{_MIN_ISR}={min_isr} is more than the replicas, so writes with acks=all may fail"
+    return None
+
+
+def _plan_partitions(plan: Plan, topic: Topic, state: TopicsState) -> None:
+    present, wanted = len(state.cluster.topics[topic.name].partitions), topic.partitions
+    if wanted is None or wanted == present:
+        return
+    if wanted < present:
+        text = f"it has {present} partitions, and their number cannot be lowered to {wanted}"
+        plan.refusals.append(topic.problem(text, "partitions"))
+    elif topic.name in _OF_BROKERS:
+        text = f"it has {present} partitions; with more the brokers would not find what they have stored in it"
+        plan.refusals.append(topic.problem(text, "partitions"))
+    else:
+        plan.partitions[topic.name] = wanted
+        warning = "keys move to other partitions, so a key's new records may be read before its old ones"
+        if has_policy({key: entry.value for key, entry in state.settings[topic.name].items()}, "compact"):
+            warning += ", and compaction no longer removes the old ones"
+        text = f"partitions {present} -> {wanted}"
+        plan.lines.append(Change(Action.CHANGE, "topic", topic.name, text, warning=warning))
+
+
+def _plan_replicas(plan: Plan, topic: Topic, state: TopicsState) -> None:
+    present, wanted = state.replicas[topic.name], topic.replicas
+    if wanted is None or present <= {wanted}:
+        return
+    holders = {broker for row in state.cluster.topics[topic.name].partitions for broker in row.replicas}
+    if stopped := holders - state.cluster.brokers.keys():
+        text = f"its replicas cannot be changed while broker {min(stopped)} does not run"
+        plan.refusals.append(topic.problem(text, "replicas"))
+        return
+    is_fewer = wanted < max(present)
+    (plan.fewer_replicas if is_fewer else plan.more_replicas)[topic.name] = wanted
+    entry = state.settings[topic.name].get(_MIN_ISR)
+    plan.lines.append(
+        Change(
+            Action.CHANGE,
+            "topic",
+            topic.name,
+            f"replicas {' or '.join(map(str, sorted(present)))} -> {wanted}",
+            "copies of its records are deleted" if is_fewer else None,
+            _check_min_isr(topic.settings.get(_MIN_ISR, entry.value if entry else None), wanted),
+        )
+    )
+
+
+def _is_same(declared: str, present: str | None) -> bool:
+    """Brokers return the parsed value: 1.0E-4 for 0.0001, true for True, and a list without its spaces."""
+
+    def parts(text: str) -> set[object]:
+        words = [word.strip() for word in text.split(",")]
+        return {
+            number
+            if (number := parse_decimal(word)) is not None
+            else {"true": "T", "false": "F"}.get(word.lower(), word)
+            for word in words
+        }
+
+    return present is not None and (declared == present or parts(declared) == parts(present))
+
+
+def _plan_settings(
+    plan: Plan, topic: Topic, state: TopicsState, brokers: Sequence[BrokerSettings], policy: Policy
+) -> None:
+    entries = state.settings[topic.name]
+    # A value that the topic only inherits is set, too: the default of the brokers can change.
+    changes: dict[str, str | None] = {
+        key: value
+        for key, value in topic.settings.items()
+        if key not in entries or not entries[key].is_own or not _is_same(value, entries[key].value)
+    }
+    for key, present in own_settings(entries).items():
+        if key in topic.settings:
+            continue
+        if "settings" in policy.prunes:
+            changes[key] = None
+        else:
+            plan.add_extra("topic", topic.name, f"{key}={present}", "settings")
+    if not changes:
+        return
+    plan.settings[topic.name] = changes
+    before = {key: entry.value for key, entry in entries.items()}
+    for key, value in changes.items():
+        old = "" if key not in entries else f" {before[key]}{'' if entries[key].is_own else ' (default)'}"
+        if value is None:
+            default = broker_default(key, brokers[0]) if brokers else None
+            action, new = Action.REMOVE, "the default" if default is None else f"{default} (default)"
+        else:
+            action, new = Action.CHANGE, redact_value(key, value)
+        loss, warning = find_loss(key, before, changes, brokers), _warning(topic, state, key, value)
+        plan.lines.append(Change(action, "topic", topic.name, f"{key}{old} -> {new}", loss, warning))
+
+
+def _warning(topic: Topic, state: TopicsState, key: str, value: str | None) -> str | None:
+    if key == "unclean.leader.election.enable" and _is_same("true", value):
+        return "a replica that lacks records may become the leader, and those records are then lost"
+    if key == _MIN_ISR:
+        return _check_min_isr(value, topic.replicas or min(state.replicas[topic.name], default=None))
+    return None
+
+
+def _plan_deletions(plan: Plan, declared: Declarations, state: TopicsState, policy: Policy) -> None:
+    internal, names = [], declared.topics.keys() | declared.unmanaged_topics
+    for name, topic in state.cluster.topics.items():
+        if name in names or policy.keeps(name) or topic.is_internal:
+            continue
+        if _INTERNAL.search(name):
+            internal.append(name)
+        else:
+            plan.deleted_topics[name] = topic.topic_id
+            plan.lines.append(Change(Action.REMOVE, "topic", name, "delete", "all its records are deleted"))
+    if internal:
+        plan.notes.append(f"internal topics are not pruned: {some_names(internal)}")
+    if plan.deleted_topics and not names:
+        plan.refusals.append("the files declare no topic, so pruning would delete all; is a file missing?")

@@ -1,0 +1,221 @@
+"""Plans the changes of passwords, ACLs and quotas. It does no I/O."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from corral.kafka.security.acl_matching import entry_problem
+from corral.kafka.security.acls import EVERYTHING, Operation, PatternType, Permission, ResourceType, title
+from corral.ops.declarations.model import MECHANISM
+from corral.ops.declarations.plan import Action, Change, some_names
+from corral.ops.declarations.strimzi import QUOTAS, RESOURCE_TYPES, TOPIC_NAME
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from corral.kafka.admin.acls import AclBinding
+    from corral.kafka.security.acls import Pattern
+    from corral.ops.declarations.access import Access
+    from corral.ops.declarations.model import Declarations, User
+    from corral.ops.declarations.plan import Plan, Policy
+    from corral.ops.declarations.state import UsersState
+
+
+class Rule(NamedTuple):
+    """The ACLs of a user that differ only in their operations."""
+
+    pattern: Pattern
+    host: str
+    permission: int
+    operations: list[str]
+
+    def __str__(self) -> str:
+        kind, name, pattern_type = self.pattern
+        word = next(word for word, number in RESOURCE_TYPES.items() if number == kind)
+        prefix = " prefix" if pattern_type == PatternType.PREFIXED else ""
+        resource = "the cluster" if kind == ResourceType.CLUSTER else f"{word}{prefix} {name}"
+        host = "" if self.host == EVERYTHING else f" from {self.host}"
+        return f"{Permission(self.permission).name.lower()} {', '.join(self.operations)} on {resource}{host}"
+
+
+def as_rules(bindings: Iterable[AclBinding]) -> list[Rule]:
+    """Group the ACLs of one user."""
+    operations: dict[tuple[Pattern, str, int], list[str]] = {}
+    for pattern, entry in bindings:
+        operations.setdefault((pattern, entry.host, entry.permission), []).append(title(Operation(entry.operation)))
+    return [Rule(*key, names) for key, names in operations.items()]
+
+
+def plain_number(value: float) -> float:
+    """A quota, without a fraction if it is whole."""
+    return int(value) if value.is_integer() else value
+
+
+class UserPlanner:
+    """Adds the changes of users to a plan."""
+
+    def __init__(self, plan: Plan, declared: Declarations, state: UsersState, access: Access, policy: Policy) -> None:
+        self._plan, self._declared, self._state, self._access, self._policy = plan, declared, state, access, policy
+        self._mechanisms = state.mechanisms or {}
+        self._acls = state.acls_by_user()
+        self._quotas = state.quotas_by_user()
+        self._cluster_lines: list[int] = []
+        """The indexes of the lines that change ACLs for the cluster."""
+
+    def run(self, logins: Mapping[str, bool]) -> None:
+        """``logins`` tells whether users have their declared password, as far as that is known."""
+        plan, users = self._plan, self._declared.users
+        for user in users.values():
+            self._plan_password(user, logins.get(user.name))
+            self._plan_acls(user)
+            self._plan_quotas(user)
+        if "users" in self._policy.prunes:
+            self._plan_deletions()
+        self._check_access()
+        if with_tls := [name for name, user in users.items() if user.uses_tls]:
+            plan.notes.append(f"TLS users get only ACLs and quotas, and no certificate: {some_names(with_tls)}")
+        if plan.unverified_passwords:
+            plan.is_complete = False
+            plan.notes.append(
+                f"no listener with {MECHANISM} can be reached, so passwords cannot be compared. Applying sets them"
+                f" again, unless you give --keep-passwords: {some_names(plan.unverified_passwords)}"
+            )
+
+    def _add_line(
+        self, action: Action, user: str, text: str, risk: str | None = None, warning: str | None = None
+    ) -> None:
+        self._plan.lines.append(Change(action, "user", user, text, risk, warning))
+
+    def _plan_password(self, user: User, is_same: bool | None) -> None:
+        plan, name, key = self._plan, user.name, user.password_key
+        mechanisms, password = self._mechanisms.get(name, {}), self._declared.passwords.get(name)
+        exists = MECHANISM in mechanisms
+        if key is None:
+            if exists and not self._policy.keeps_passwords:
+                self._plan_extra_password(name)
+        elif self._state.mechanisms is None:
+            plan.refusals.append(user.problem("these brokers cannot store SCRAM passwords on request", key.source))
+        elif exists and (is_same or self._policy.keeps_passwords or (password is None and not key.is_explicit)):
+            return
+        elif password is None:
+            (plan.errors if exists else plan.refusals).append(
+                user.problem(self._declared.missing_passwords[name], key.source)
+            )
+        elif not exists:
+            plan.passwords[name] = password
+            self._add_line(Action.ADD, name, "set the password")
+        elif is_same is None:
+            if self._access.password_risk(name):
+                plan.errors.append(user.problem("cannot compare a password that brokers may use; see --keep-passwords"))
+            else:
+                plan.unverified_passwords[name] = password
+        elif name == self._access.caller:
+            text = "this command logs in as this user, and another password would lock it out; use another user"
+            plan.refusals.append(user.problem(text, key.source))
+        else:
+            plan.passwords[name] = password
+            warnings = [f"its password for {other} stays valid" for other in mechanisms if other != MECHANISM]
+            risk = self._access.password_risk(name)
+            if not risk and self._access.may_be_broker(name):
+                warnings.append("if the brokers log in as this user, they are locked out")
+            self._add_line(Action.CHANGE, name, "change the password", risk, "; ".join(warnings) or None)
+
+    def _plan_extra_password(self, name: str) -> None:
+        if "users" not in self._policy.prunes:
+            self._plan.add_extra("user", name, "the password", "users")
+        elif reason := self._access.why_needed(name, has_password=True):
+            self._add_line(Action.KEEP, name, f"the password is not declared, but stays, because {reason}")
+        else:
+            self._plan.deleted_passwords.append((name, MECHANISM))
+            self._add_line(Action.REMOVE, name, "delete the password", "the user can no longer log in")
+
+    def _plan_acls(self, user: User) -> None:
+        plan, present = self._plan, dict.fromkeys(self._acls.get(user.name, ()))
+        added = [binding for binding in user.acls if binding not in present]
+        if added and self._state.acls is None:
+            text = "the cluster has no authorizer, so ACLs cannot be stored; see authorizer.class.name"
+            plan.refusals.append(user.problem(text, user.acls[added[0]]))
+            return
+        problems = (user.problem(text, user.acls[binding]) for binding in added if (text := _acl_problem(binding)))
+        plan.refusals += dict.fromkeys(problems)
+        plan.added_acls += added
+        self._add_acl_lines(Action.ADD, user.name, added)
+        extra = [binding for binding in present if binding not in user.acls]
+        if "acls" in self._policy.prunes:
+            plan.removed_acls += extra
+            self._add_acl_lines(Action.REMOVE, user.name, extra)
+        else:
+            for rule in as_rules(extra):
+                plan.add_extra("user", user.name, f"the ACL to {rule}", "acls")
+
+    def _add_acl_lines(self, action: Action, user: str, bindings: Iterable[AclBinding]) -> None:
+        for rule in as_rules(bindings):
+            if rule.pattern.resource_type == ResourceType.CLUSTER:
+                self._cluster_lines.append(len(self._plan.lines))
+            self._add_line(action, user, str(rule) if action is Action.ADD else f"remove the ACL to {rule}")
+
+    def _plan_quotas(self, user: User) -> None:
+        plan, present = self._plan, self._quotas.get(user.name, {})
+        if user.quotas and self._state.quotas is None:
+            plan.refusals.append(
+                user.problem("these brokers cannot store quotas on request", min(user.sources.values()))
+            )
+            return
+        for key in QUOTAS.values():
+            old, new = present.get(key), user.quotas.get(key)
+            if old == new:
+                continue
+            if new is None and "quotas" not in self._policy.prunes:
+                plan.add_extra("user", user.name, f"{key}={_shown(old)}", "quotas")
+                continue
+            plan.quotas.setdefault(user.name, {})[key] = new
+            action = Action.ADD if old is None else Action.REMOVE if new is None else Action.CHANGE
+            self._add_line(action, user.name, f"{key} {_shown(old)} -> {_shown(new)}")
+
+    def _plan_deletions(self) -> None:
+        plan, names = self._plan, self._declared.users.keys() | self._declared.unmanaged_users
+        needed: dict[str, list[str]] = {}
+        count = len(plan.lines)
+        for name in self._state.names():
+            if name in names or self._policy.keeps(name):
+                continue
+            if reason := self._access.why_needed(name, has_password=name in self._mechanisms):
+                needed.setdefault(reason, []).append(name)
+                continue
+            plan.deleted_passwords += [(name, mechanism) for mechanism in self._mechanisms.get(name, ())]
+            plan.removed_acls += self._acls.get(name, ())
+            if name in self._quotas:
+                plan.quotas[name] = dict.fromkeys(self._quotas[name])
+            parts = (("password", self._mechanisms), ("ACLs", self._acls), ("quotas", self._quotas))
+            text = f"delete its {', '.join(word for word, owners in parts if name in owners)}"
+            has_denial = any(entry.permission == Permission.DENY for _, entry in self._acls.get(name, ()))
+            warning = "without its ACLs that deny, those for all users apply to it" if has_denial else None
+            self._add_line(Action.REMOVE, name, text, "its clients are locked out", warning)
+        plan.notes += [f"not pruned, because {reason}: user {some_names(users)}" for reason, users in needed.items()]
+        if len(plan.lines) > count and not names:
+            plan.refusals.append("the files declare no user, so pruning would delete all; is a file missing?")
+
+    def _check_access(self) -> None:
+        plan = self._plan
+        if not self._cluster_lines:
+            return
+        refusals, risk = self._access.check_acls(plan.added_acls, plan.removed_acls)
+        users = self._declared.users
+        source = users.get(self._access.caller or "", users[plan.lines[self._cluster_lines[0]].name]).source
+        plan.refusals += [f"{source}: {text}" for text in refusals]
+        if risk:
+            last = self._cluster_lines[-1]
+            plan.lines[last] = plan.lines[last]._replace(risk=risk)
+
+
+def _shown(quota: float | None) -> str:
+    return "none" if quota is None else str(plain_number(quota))
+
+
+def _acl_problem(binding: AclBinding) -> str | None:
+    """Brokers cannot validate an ACL without storing it. Corral's refuse these, and Apache's never apply them."""
+    kind, name, pattern_type = binding.pattern
+    is_wildcard = name == EVERYTHING and pattern_type == PatternType.LITERAL
+    if kind == ResourceType.TOPIC and not is_wildcard and not TOPIC_NAME.fullmatch(name):
+        return f"no topic can match the name {name}; use patternType: prefix, or the literal name * for all"
+    return entry_problem(binding.entry)

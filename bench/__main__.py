@@ -20,6 +20,7 @@ from bench.harness.processes import lift_file_limit
 from bench.harness.report import Section
 from bench.harness.sides import REPOSITORY, sides_named
 from bench.kafka import (
+    applying,
     churn,
     compaction,
     controller,
@@ -95,6 +96,7 @@ _MEASUREMENTS: dict[str, Callable[[Bench, Million], list[Section]]] = {
     "validation": lambda bench, _: validation.measure(bench),
     "moving": lambda bench, _: moving.measure(bench),
     "verifying": lambda bench, _: verifying.measure(bench),
+    "applying": lambda bench, _: applying.measure(bench),
     "cluster-verify": lambda bench, _: verifying_replicas.measure(bench),
     "registry": lambda bench, _: registry.measure(bench),
     "stalls": lambda bench, _: stalls.measure(bench),

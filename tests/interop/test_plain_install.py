@@ -152,6 +152,8 @@ def use_messaging(plain, brokers, other, zookeeper):
     plain.environment["CORRAL_PASSWORD"] = "secret"
     plain.corral(f"user create ada -b {brokers}")
     plain.corral(f"quota list -b {brokers}")
+    plain.corral(f"export -o declared.yaml -b {brokers}")
+    assert "Nothing to change" in plain.corral(f"apply declared.yaml -b {brokers}")
     plain.corral(f"config describe --all-brokers -b {brokers}")
     plain.corral(f"transaction list orders -b {brokers}")
     assert "equal" in plain.corral(f"cluster verify -b {brokers} --zookeeper {zookeeper}")

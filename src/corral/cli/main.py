@@ -64,6 +64,8 @@ SECTIONS: Final = {
         "quota": Subcommand("corral.cli.messaging.quota", "Client quotas, on any broker of Kafka's protocol."),
         "config": Subcommand("corral.cli.messaging.config", "Dynamic configs of brokers, groups and topics."),
         "token": Subcommand("corral.cli.messaging.token", "Delegation tokens, on any broker of Kafka's protocol."),
+        "apply": Subcommand("corral.cli.messaging.apply", "Make topics, users, ACLs and quotas match Strimzi's files."),
+        "export": Subcommand("corral.cli.messaging.export", "Write the topics and users of a cluster as such files."),
         "shell": Subcommand("corral.cli.shell.entry", "Znodes: all commands of Apache's zkCli, and more."),
     },
     "Copy and evaluate": {

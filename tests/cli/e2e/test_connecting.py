@@ -29,6 +29,7 @@ from corral.mysql.sinks.topic_sink import TopicSink
 from corral.system import program
 from corral.system.http.users import Role, make_user
 from corral.testing import Server
+from tests.support.cli.declarations import as_yaml, secret, topic, user
 from tests.support.console.visitor import Visitor
 from tests.support.kafka.token_server import TokenServer, unsecured_token
 from tests.support.quorum.ensembles import free_ports
@@ -65,6 +66,9 @@ BROKER_COMMANDS = [
     (f"user create {{name}} {KAFKA}", ""),
     (f"user list {KAFKA}", "alice"),
     (f"user delete {{name}} {KAFKA}", ""),
+    (f"apply declared.yaml {KAFKA}", "2 changes made"),
+    (f"apply declared.yaml --check {KAFKA}", "The cluster matches"),
+    (f"export {KAFKA}", "declared-{name}"),
     (f"quota alter --user {{name}} --set producer_byte_rate=1000 {KAFKA}", "changed"),
     (f"quota list {KAFKA}", "producer_byte_rate"),
     (f"quota delete --user {{name}} {KAFKA}", "deleted"),
@@ -307,6 +311,8 @@ def test_commands_reach_brokers(services, way, tmp_path):
     with (services.home / way).open("a") as file:
         file.write(f"\nbootstrap.servers={values['source']}\n")
     (tmp_path / "records").write_text('{"time": "2024-01-01T00:00:00Z", "word": "hello"}\n')
+    name = f"declared-{values['name']}"
+    (tmp_path / "declared.yaml").write_text(as_yaml(topic(name), user(name), secret(name, "secret")))
     source = {
         "topic": values["name"],
         "useEarliestOffset": True,

@@ -69,6 +69,11 @@ IN_PLACE: Final = {"validate"}
 block."""
 COMMITTING: Final = {"Transaction"}
 """Classes whose block ends with work that must not be skipped when the client is closed."""
+ACQUIRING: Final = {
+    # Methods whose caller must release their result.
+    "Contender": {"acquire", "try_acquire"},
+    "LockingQueue": {"take", "take_now"},
+}
 SPECIAL_BODIES: Final = {
     ("Client", "start"): "self._portal.start(self._original.start)\nreturn self",
     ("Client", "close"): "self._portal.close()",
@@ -917,6 +922,8 @@ class Writer:
         if form == "awaitable":
             is_end = name in ("__aexit__", "close", "release") and kind.__name__ not in COMMITTING
             way = ("end_block" if name == "__aexit__" else "leave") if is_end else "call"
+            if name in ACQUIRING.get(kind.__name__, ()):
+                way = "acquire"
             text = _returning(result, f"self._portal.{way}({passed})")
             if is_async or kind.__name__ != "Client":
                 return text

@@ -180,6 +180,16 @@ def test_a_context_manager_lives_in_one_task(portal: Portal) -> None:
         raise ZeroDivisionError
 
 
+def test_a_block_may_end_the_program(portal: Portal) -> None:
+    @asynccontextmanager
+    async def manager() -> AsyncIterator[None]:
+        yield
+
+    with pytest.raises(SystemExit), portal.context(manager, str):
+        raise SystemExit(3)
+    assert portal.call(asyncio.sleep, 0, "the loop still runs") == "the loop still runs"
+
+
 def test_a_context_manager_may_swallow_an_error(portal: Portal) -> None:
     @asynccontextmanager
     async def manager() -> AsyncIterator[None]:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from _thread import allocate_lock, get_ident
-from threading import current_thread
 from typing import TYPE_CHECKING, Any
 
 from corral.client.caller import CALLING_THREAD
 from corral.client.client import Client
 from corral.client.errors import ClientClosedError
 from corral.client.operations.requests import Requests
+from corral.client.os_threads import get_ident
+from corral.sync.waiting import CooperativeLock, thread_or_greenlet
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -31,8 +31,7 @@ class Answer:
         self.result: Any = None
         self.error: BaseException | None = None
         self.is_over = False
-        self.gate = allocate_lock()
-        self.gate.acquire()
+        self.gate = CooperativeLock(locked=True)
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {'over' if self.is_over else 'under way'}>"
@@ -76,7 +75,7 @@ class LoopCall(Answer):
         self.arguments = arguments
         self.options = options
         self.future: asyncio.Future[Any] | None = None
-        self.thread = current_thread()
+        self.thread = thread_or_greenlet()
 
     def run(self) -> None:
         """Call a function that returns its result at once."""

@@ -9,18 +9,18 @@ import asyncio
 import atexit
 import contextlib
 import os
-import threading
 import warnings
 import weakref
-from _thread import get_ident
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar, cast, overload
 
 from corral.client.errors import ClientClosedError
+from corral.client.os_threads import OsThread, allocate_lock, get_ident
 from corral.sync.calls import CLOSED, Answer, LoopCall, ThreadedClient
-from corral.sync.threads import Callback, CallbackThread, Carried, Scope, body, current_scope
+from corral.sync.loop_thread import LoopThread
+from corral.sync.threads import Callback, Carried, ProgramThreads, Scope, body, current_scope
 from corral.sync.twin import twin_of
-from corral.system.event_loop import new_event_loop
+from corral.sync.waiting import Latch
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
@@ -28,15 +28,16 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     from corral.client import Client
+    from corral.recipes.ownership import Held
 
 _T = TypeVar("_T")
 _S = TypeVar("_S")
+_H = TypeVar("_H", bound="Held | None")
 _P = ParamSpec("_P")
 
 _FORKED: Final = "this client belongs to the process that was forked; make another one after the fork"
 _EXIT_PATIENCE_S: Final = 1.0
 """How long the end of the program waits for a client that was not closed."""
-_SIGNAL_PERIOD_S: Final = 0.5
 _AFTERWARDS_PATIENCE_S: Final = 1.0
 """The time limit for closing an object after its client, when there is nothing left to wait for."""
 
@@ -49,13 +50,20 @@ class _Life:
     def __init__(self) -> None:
         self.calls: set[Answer] = set()
         """Calls in flight. When the loop ends, the remaining ones are refused."""
-        self.over = threading.Event()
+        self.over = Latch()
         """Set when the loop has ended, or will never run."""
         self.refusal: str | None = None
         """The reason why calls are refused; None while they are accepted."""
 
     def is_ending(self) -> bool:
         return self.refusal is not None
+
+    def end(self) -> None:
+        """Refuse the calls in flight, because the loop has ended."""
+        self.over.set()
+        with contextlib.suppress(KeyError):
+            while True:
+                self.calls.pop().refuse()
 
 
 class Portal:
@@ -69,10 +77,10 @@ class Portal:
         self._client = client
         self._is_direct = isinstance(client, ThreadedClient)
         self._life = _Life()
-        self._callbacks = CallbackThread()
-        self._changing = threading.Lock()
+        self._threads = ProgramThreads()
+        self._changing = allocate_lock()
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._thread: threading.Thread | None = None
+        self._thread: LoopThread | None = None
         self._thread_id = 0
         _portals.add(self)
 
@@ -88,6 +96,18 @@ class Portal:
         call = LoopCall(function, args, kwargs)
         self._hand_over(loop, call.begin)
         return cast("_T", self._wait_for(call))
+
+    def acquire(self, function: Callable[_P, Awaitable[_H]], *args: _P.args, **kwargs: _P.kwargs) -> _H:
+        """Like :meth:`call`, for functions that return an ownership. It is released if the caller is interrupted before
+        it gets the result."""
+        loop = self._enter()
+        call = LoopCall(function, args, kwargs)
+        try:
+            self._hand_over(loop, call.begin)
+            return cast("_H", self._wait_for(call))
+        except BaseException:
+            self._post(partial(_release, call))
+            raise
 
     def run(self, function: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
         """Call ``function``, which returns at once, in the loop's thread; in this thread if that one has ended."""
@@ -147,16 +167,10 @@ class Portal:
         try:
             if scope is not None:
                 scope.enter(partial(self._cancel, answer))
-            if life.over.is_set():
+            if life.over.is_set:
                 # The loop has ended and refused its calls before this one was registered.
                 answer.refuse()
-            if get_ident() != threading.main_thread().ident:
-                answer.gate.acquire()
-            else:
-                # A signal that arrives just before the wait begins does not end it. So the wait ends regularly to
-                # handle signals.
-                while not answer.gate.acquire(timeout=_SIGNAL_PERIOD_S):
-                    pass
+            answer.gate.acquire()
         except BaseException:
             self._cancel(answer)
             raise
@@ -183,7 +197,8 @@ class Portal:
 
         if self._loop is not None:
             with contextlib.suppress(RuntimeError):
-                self._loop.call_soon_threadsafe(cancel)
+                # One iteration later, so that the call has begun. Otherwise an interrupted release would do nothing.
+                self._loop.call_soon_threadsafe(self._loop.call_soon, cancel)
 
     def _refused(self) -> RuntimeError:
         reason = self._life.refusal or CLOSED
@@ -246,9 +261,17 @@ class Portal:
             except BaseException as error:
                 errors.append(error)
 
+        done = Latch()
+
+        def work() -> None:
+            try:
+                asyncio.run(do())
+            finally:
+                done.set()
+
         # The caller's thread may already run a loop, so this needs another one.
-        thread = threading.Thread(target=lambda: asyncio.run(do()), name="corral-portal", daemon=True)
-        thread.start()
+        thread = OsThread(work, "corral-portal")
+        done.wait()
         thread.join()
         if errors:
             raise errors[0]
@@ -304,7 +327,7 @@ class Portal:
     def callback(self, function: Callable[..., object] | None) -> Callable[..., object] | None: ...
     def callback(self, function: Callable[..., object] | None) -> Callable[..., object] | None:
         """Wrap a callback for the client. It runs in the callback thread, in order."""
-        return Callback(function, self, self._callbacks) if function is not None else None
+        return Callback(function, self, self._threads) if function is not None else None
 
     def in_place(self, function: Callable[..., _T]) -> Callable[..., _T]:
         """Wrap a function that the client calls in the loop's thread. It gets twins, and must not block."""
@@ -312,7 +335,7 @@ class Portal:
 
     def body(self, function: Callable[..., _T]) -> Callable[..., Coroutine[Any, Any, _T]]:
         """Wrap a function as a coroutine function. It runs in a thread of its own."""
-        return body(function, self, self._life.is_ending)
+        return body(function, self, self._threads, self._life.is_ending)
 
     # Life
 
@@ -341,12 +364,9 @@ class Portal:
             if self._life.refusal is not None:
                 raise self._refused()
             if self._loop is None:
-                loop = new_event_loop()
-                arguments = (loop, self._life)
-                self._thread = threading.Thread(target=_serve, args=arguments, name="corral-portal", daemon=True)
-                self._thread.start()
-                assert self._thread.ident is not None
-                self._thread_id = self._thread.ident
+                self._thread = LoopThread(self._life.end)
+                loop, self._thread_id = self._thread.loop, self._thread.ident
+                self._threads.open()
                 if isinstance(self._client, ThreadedClient):
                     self._client.bind(loop, self._thread_id)
                 self._loop = loop
@@ -360,10 +380,11 @@ class Portal:
                     self._loop.call_soon_threadsafe(self._loop.stop)
                 else:
                     self._life.over.set()
-                self._callbacks.finish()
+                self._threads.finish()
         if self._life.refusal is CLOSED and self._thread is not None:
+            self._life.over.wait()
             self._thread.join()
-            self._callbacks.join()
+            self._threads.join()
 
     def _abandon(self) -> None:
         """Report that the client was not closed, and close it without waiting."""
@@ -374,7 +395,7 @@ class Portal:
         warnings.warn(f"{self._client!r} was not closed", ResourceWarning, stacklevel=2, source=self)
         with contextlib.suppress(RuntimeError):
             self._loop.call_soon_threadsafe(_start, _Closing(self._client, self._loop).run)
-        self._callbacks.finish()
+        self._threads.finish()
 
     def __del__(self) -> None:
         if hasattr(self, "_thread_id"):
@@ -391,7 +412,9 @@ class Portal:
         connection."""
         self._life.refusal = _FORKED
         # A thread that does not exist in the child may have held the lock.
-        self._changing = threading.Lock()
+        self._changing = allocate_lock()
+        self._thread_id = 0
+        self._threads.abort()
 
 
 class _Context(Generic[_T, _S]):
@@ -412,7 +435,11 @@ class _Context(Generic[_T, _S]):
         self._task: asyncio.Task[None]
 
     def __enter__(self) -> _S:
-        entered = self._portal.call(self._enter)
+        try:
+            entered = self._portal.call(self._enter)
+        except BaseException:
+            self._portal._post(self._give_up)
+            raise
         self._scope.open()
         return self._convert(entered)
 
@@ -463,8 +490,13 @@ class _Context(Generic[_T, _S]):
                 raise error
 
     async def _leave(self, error: BaseException | None) -> None:
-        self._left.set_result(error)
+        self._left.set_result(Carried(error) if isinstance(error, SystemExit | KeyboardInterrupt) else error)
         await self._task
+
+    async def _give_up(self) -> None:
+        """Leave the manager if it was entered for a caller that has been interrupted."""
+        if hasattr(self, "_left"):
+            self._left.set_result(asyncio.CancelledError())
 
 
 class _Closing:
@@ -508,6 +540,15 @@ async def _undo(entering: LoopCall, manager: AbstractAsyncContextManager[Any]) -
         await manager.__aexit__(None, None, None)
 
 
+async def _release(acquiring: LoopCall) -> None:
+    """Release an ownership that its caller has not received."""
+    if acquiring.future is None:
+        return
+    await asyncio.wait([acquiring.future])
+    if acquiring.result is not None:
+        acquiring.result.start_release()
+
+
 _tasks: set[asyncio.Future[None]] = set()
 
 
@@ -516,28 +557,6 @@ def _start(function: Callable[[], Coroutine[Any, Any, None]]) -> None:
     # The event loop has only weak references to its tasks.
     _tasks.add(task)
     task.add_done_callback(_tasks.discard)
-
-
-def _serve(loop: asyncio.AbstractEventLoop, life: _Life) -> None:
-    asyncio.set_event_loop(loop)
-    try:
-        loop.run_forever()
-        loop.run_until_complete(_end_tasks())
-        loop.run_until_complete(loop.shutdown_default_executor())
-    finally:
-        life.over.set()
-        with contextlib.suppress(KeyError):
-            while True:
-                life.calls.pop().refuse()
-        asyncio.set_event_loop(None)
-        loop.close()
-
-
-async def _end_tasks() -> None:
-    tasks = asyncio.all_tasks() - {asyncio.current_task()}
-    for task in tasks:
-        task.cancel()
-    await asyncio.gather(*tasks, return_exceptions=True)
 
 
 _portals: weakref.WeakSet[Portal] = weakref.WeakSet()

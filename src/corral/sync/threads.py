@@ -1,18 +1,19 @@
 """The threads in which functions of the program run: one for all callbacks, and one for each function that replaces a
-coroutine function."""
+coroutine function. Where gevent has patched ``threading``, they are greenlets, like the program's own threads."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import logging
-import threading
+import sys
 import weakref
 from functools import partial
-from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from corral.client.os_threads import OsThread, allocate_lock, threads_are_greenlets
 from corral.sync.twin import twin_of
+from corral.sync.waiting import Latch, Mailbox, is_in_hub, thread_or_greenlet
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -35,74 +36,119 @@ class Carried(Exception):  # noqa: N818
         self.error = error
 
 
-class CallbackThread:
-    """Runs one callback after the other. The thread is started by the first one."""
+class ProgramThreads:
+    """Runs the functions of the program for one client: callbacks one after the other, and bodies at once."""
 
     def __init__(self) -> None:
-        self._queue: SimpleQueue[tuple[Callable[..., object], list[Any]] | None] = SimpleQueue()
-        self._thread: threading.Thread | None = None
+        self._callbacks: Mailbox[Callable[[], object]] = Mailbox()
+        self._bodies: Mailbox[Callable[[], object]] | None = None
+        """For the greenlet that spawns bodies, which the loop's thread cannot do. None: bodies get threads."""
+        self._thread: OsThread | None = None
+        self._runner: object = None
+        self._ended = Latch()
 
-    def add(self, function: Callable[..., object], arguments: list[Any]) -> None:
+    def open(self) -> None:
+        """Prepare greenlets, if the program uses them for threads. Called in the thread that starts the client."""
+        if not threads_are_greenlets():
+            return
+        gevent = sys.modules["gevent"]
+        # The hub of another thread, such as a worker of gevent's thread pool, may never run again.
+        if gevent.get_hub().main_hub:
+            self._bodies = Mailbox()
+            gevent.spawn(_spawn_each, self._bodies)
+            gevent.spawn(self._run_callbacks)
+
+    def add_callback(self, call: Callable[[], object]) -> None:
         """Add a call, which runs after the earlier ones. Called in the loop's thread."""
-        self._queue.put((function, arguments))
-        if self._thread is None:
-            self._thread = threading.Thread(target=_run, args=(self._queue,), name="corral-callbacks", daemon=True)
-            self._thread.start()
+        self._callbacks.put(call)
+        if self._thread is None and self._bodies is None:
+            self._thread = OsThread(self._run_callbacks, "corral-callbacks")
+
+    def start_body(self, work: Callable[[], object]) -> None:
+        """Call ``work`` in a thread or a greenlet of its own. Called in the loop's thread."""
+        if self._bodies is not None:
+            self._bodies.put(work)
+        else:
+            OsThread(work, "corral-body")
 
     def finish(self) -> None:
-        """End the thread after the calls that are in the queue."""
-        self._queue.put(None)
+        """End after the calls that were added before."""
+        self._callbacks.put(None)
+        if self._bodies is not None:
+            self._bodies.put(None)
+
+    def abort(self) -> None:
+        """End without further calls, in a forked child process. Unlike threads, greenlets continue there."""
+        if self._bodies is not None:
+            self._callbacks.abort()
+            self._bodies.abort()
 
     def join(self) -> None:
-        """Wait for the end of the thread. Does nothing in that thread itself."""
-        if self._thread is not None and self._thread is not threading.current_thread():
+        """Wait for the last callback. Does nothing where that callback would wait for the caller."""
+        if self._runner is thread_or_greenlet():
+            return
+        if self._thread is not None:
+            self._ended.wait()
             self._thread.join()
+        elif self._bodies is not None and not is_in_hub():
+            self._ended.wait()
 
-
-def _run(queue: SimpleQueue[tuple[Callable[..., object], list[Any]] | None]) -> None:
-    while (entry := queue.get()) is not None:
-        function, arguments = entry
+    def _run_callbacks(self) -> None:
+        self._runner = thread_or_greenlet()
+        # A gevent.Timeout is not an Exception, and must not end the delivery of events either.
+        timeout = getattr(sys.modules.get("gevent"), "Timeout", Exception)
         try:
-            function(*arguments)
-        except Exception:
-            log.exception("a callback failed: %r", function)
-        # Otherwise the objects would live until the next call.
-        del entry, function, arguments
+            while (call := self._callbacks.get()) is not None:
+                try:
+                    call()
+                except (Exception, timeout):
+                    log.exception("a callback failed: %r", getattr(call, "func", call))
+                # Otherwise the objects would live until the next call.
+                del call
+        finally:
+            self._ended.set()
+
+
+def _spawn_each(bodies: Mailbox[Callable[[], object]]) -> None:
+    while (work := bodies.get()) is not None:
+        sys.modules["gevent"].spawn(work)
+        del work
 
 
 class Callback:
     """A function of the program, as the client calls it. Equal to other objects for the same function."""
 
-    __slots__ = ("_function", "_portal", "_thread")
+    __slots__ = ("_portal", "_threads", "function")
 
-    def __init__(self, function: Callable[..., object], portal: Portal, thread: CallbackThread) -> None:
+    def __init__(self, function: Callable[..., object], portal: Portal, threads: ProgramThreads) -> None:
         if not callable(function):
             raise TypeError(f"a callback is a function, not {function!r}")
-        self._function = function
+        self.function = function
         self._portal = weakref.ref(portal)
-        self._thread = thread
+        self._threads = threads
 
     def __repr__(self) -> str:
-        return f"<Callback {self._function!r}>"
+        return f"<Callback {self.function!r}>"
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Callback) and (other._function, other._thread) == (self._function, self._thread)
+        return isinstance(other, Callback) and (other.function, other._threads) == (self.function, self._threads)
 
     def __hash__(self) -> int:
-        return hash(self._function)
+        return hash(self.function)
 
     def __call__(self, *arguments: Any) -> None:
         portal = self._portal()
         if portal is not None:
-            self._thread.add(self._function, [twin_of(portal, each) for each in arguments])
+            self._threads.add_callback(partial(self.function, *[twin_of(portal, each) for each in arguments]))
 
 
-_here = threading.local()
+_scopes: dict[object, Scope] = {}
+"""The innermost scope of each thread or greenlet. All greenlets would share an unpatched ``threading.local``."""
 
 
 def current_scope() -> Scope | None:
-    """The innermost scope of this thread."""
-    return getattr(_here, "scope", None)
+    """The innermost scope of this thread or greenlet."""
+    return _scopes.get(thread_or_greenlet()) if _scopes else None
 
 
 class Scope:
@@ -111,18 +157,21 @@ class Scope:
 
     def __init__(self) -> None:
         self._outer: Scope | None = None
-        self._lock = threading.Lock()
+        self._lock = allocate_lock()
         self._is_cancelled = False
         self._cancel_call: Callable[[Callable[[], None]], None] | None = None
 
     def open(self) -> None:
         """Enter the scope in this thread."""
         self._outer = current_scope()
-        _here.scope = self
+        _scopes[thread_or_greenlet()] = self
 
     def close(self) -> None:
         """Leave the scope."""
-        _here.scope = self._outer
+        if self._outer is None:
+            _scopes.pop(thread_or_greenlet(), None)
+        else:
+            _scopes[thread_or_greenlet()] = self._outer
 
     def cancel(self) -> None:
         """Cancel the scope; called from another thread."""
@@ -212,7 +261,7 @@ class CancelScope(Scope):
 
 
 def body(
-    function: Callable[..., _T], portal: Portal, is_ending: Callable[[], bool]
+    function: Callable[..., _T], portal: Portal, threads: ProgramThreads, is_ending: Callable[[], bool]
 ) -> Callable[..., Coroutine[Any, Any, _T]]:
     """A coroutine function that runs ``function`` in a thread of its own.
 
@@ -252,11 +301,12 @@ def body(
                 failure = Carried(error)
             except BaseException as error:
                 failure = error
+            scope.close()
             # The loop may have been closed.
             with contextlib.suppress(RuntimeError):
                 loop.call_soon_threadsafe(settle, result, failure)
 
-        threading.Thread(target=work, name="corral-body", daemon=True).start()
+        threads.start_body(work)
         while not over.done():
             try:
                 await asyncio.wait([over])

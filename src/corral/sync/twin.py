@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import threading
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
+
+from corral.sync.waiting import CooperativeLock
 
 if TYPE_CHECKING:
     from typing import Self
@@ -20,7 +21,7 @@ class Twin(Generic[_Original]):
 
     _portal: Portal
     _original: _Original
-    _turn: threading.Lock
+    _turn: CooperativeLock
     """Held by the thread that waits for the next item of an iterator."""
 
     def __init_subclass__(cls, *, of: type) -> None:
@@ -39,7 +40,7 @@ class Twin(Generic[_Original]):
     def _stand_for(self, portal: Portal, original: _Original) -> None:
         self._portal = portal
         self._original = original
-        self._turn = threading.Lock()
+        self._turn = CooperativeLock()
 
     def __repr__(self) -> str:
         return f"<blocking {self._original!r}>"

@@ -10,12 +10,12 @@ import logging
 import os
 import socket
 import struct
-import threading
 from collections import deque
 from ssl import SSLError
 from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from corral.client.errors import AuthFailedError, ErrorCode, KeeperError, ReplyTooLargeError
+from corral.client.os_threads import allocate_lock
 from corral.client.session.calls import Call
 from corral.jute.ops import OpCode, Xid
 from corral.jute.primitives import JuteError, Reader, write_boolean
@@ -95,7 +95,7 @@ class Connection(asyncio.Protocol):
         """The rest of a frame of which another thread could write only the beginning."""
         self._is_late = False
         self._timer: asyncio.TimerHandle | None = None
-        self._sending = threading.Lock()
+        self._sending = allocate_lock()
         """Held while a request gets its number and its place in the queue, and while bytes are written, because other
         threads send, too."""
         self._direct: int | None = None

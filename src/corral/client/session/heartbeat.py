@@ -5,6 +5,8 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING
 
+from corral.client.os_threads import OsEvent, OsThread, threads_are_greenlets
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -20,15 +22,14 @@ class Heartbeat:
 
     def __init__(self, current: Callable[[], Connection | None]) -> None:
         self._current = current
-        self._changed = threading.Event()
+        self._changed = OsEvent() if threads_are_greenlets() else threading.Event()
         self._is_stopped = False
-        self._thread: threading.Thread | None = None
+        self._thread: OsThread | None = None
 
     def start(self) -> None:
         """Start the thread, unless it is running."""
         if self._thread is None:
-            self._thread = threading.Thread(target=self._run, name="corral-heartbeat", daemon=True)
-            self._thread.start()
+            self._thread = OsThread(self._run, "corral-heartbeat")
 
     def connection_changed(self) -> None:
         """Switch to the client's new connection."""

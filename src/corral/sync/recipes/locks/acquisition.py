@@ -56,7 +56,7 @@ class Contender(Twin[AsyncContender], of=AsyncContender):
             ClientClosedError: the client has been closed, or was never started.
             KeeperError: the service refuses the claim, for example with NoAuthError.
         """
-        return Held._of(self._portal, self._portal.call(self._original.acquire, timeout=timeout))
+        return Held._of(self._portal, self._portal.acquire(self._original.acquire, timeout=timeout))
 
     def try_acquire(self) -> Held | None:
         """Acquire it without waiting for another client; None if another client has it or was first. Raises as
@@ -66,7 +66,7 @@ class Contender(Twin[AsyncContender], of=AsyncContender):
         """
         return (
             Held._of(self._portal, found)
-            if (found := self._portal.call(self._original.try_acquire)) is not None
+            if (found := self._portal.acquire(self._original.try_acquire)) is not None
             else None
         )
 

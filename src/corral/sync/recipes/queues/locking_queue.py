@@ -115,12 +115,12 @@ class LockingQueue(Closable, of=AsyncLockingQueue):
         Continues after lost connections and sessions. A cancelled call leaves no claim behind; without a connection it
         waits for one until the session ends.
         """
-        return ClaimedItem._of(self._portal, self._portal.call(self._original.take))
+        return ClaimedItem._of(self._portal, self._portal.acquire(self._original.take))
 
     def take_now(self) -> ClaimedItem | None:
         """Claim the next item without waiting; None if the client's server knows of none."""
         return (
             ClaimedItem._of(self._portal, found)
-            if (found := self._portal.call(self._original.take_now)) is not None
+            if (found := self._portal.acquire(self._original.take_now)) is not None
             else None
         )

@@ -48,7 +48,10 @@ IN_CALLER: Final = {
     # Methods that do not wait, and do not change what the loop's thread uses. They run in the caller's thread.
     "Cache": {"__contains__", "__getitem__", "__len__", "children", "get", "snapshot"},
     "Client": {"cache", "check_path", "follow", "transaction", "watch"},
+    "Lease": {"__bool__"},
+    "LockingQueue": {"__bool__"},
     "Members": {"__contains__", "get"},
+    "TakingQueue": {"__bool__"},
     "Session": {"__str__"},
     "Transaction": {
         "__len__",
@@ -75,7 +78,12 @@ ACQUIRING: Final = {
     "LockingQueue": {"take", "take_now"},
 }
 SPECIAL_BODIES: Final = {
-    ("Client", "start"): "self._portal.start(self._original.start)\nreturn self",
+    ("Client", "start"): (
+        "portal = self._portal.renewed()\n"
+        "# In this order, another thread never uses the new portal with the old client.\n"
+        "self._original = portal.client\nself._portal = portal\nportal.start()\nreturn self"
+    ),
+    ("Client", "state"): "return State.CLOSED if self._portal.is_forked else self._original.state",
     ("Client", "close"): "self._portal.close()",
     ("Client", "__enter__"): "return self.start()",
     ("Client", "__exit__"): "self.close()",
@@ -91,6 +99,12 @@ for at most the session timeout.
 All paths are below the chroot of the connect string. Callbacks run one after the other in a thread of their
 own, and may make blocking calls. Where a docstring says that a call is cancelled, it means an interruption: by
 KeyboardInterrupt, or by a :class:`~corral.sync.CancelScope`.""",
+    "Client.start": """Connect. ``with`` calls this. Does nothing if the client is running.
+
+After ``close``, or in a forked child process, this begins a new session. The client keeps its credentials and the
+callbacks of ``on_state``. Watches, caches and recipes stay closed: make them again.
+
+Raises ConnectionLoss if no server accepts the client; the message has the answer of each server.""",
 }
 
 _AWAITABLE: Final = {
@@ -881,7 +895,7 @@ class Writer:
         body = SPECIAL_BODIES.get((kind.__name__, blocking_name)) or self._body(
             kind, name, node, result, form, arguments, is_async=is_async, is_property=is_property
         )
-        docstring = _docstring(node)
+        docstring = DOCSTRINGS.get(f"{kind.__name__}.{name}") or _docstring(node)
         if docstring:
             body = _quoted(translate_docstring(docstring)) + "\n" + body
         prefix = "@property\n" if is_property else ""
@@ -997,7 +1011,11 @@ class Writer:
             body = _returning(result, f"self._portal.{way}({', '.join([original, *arguments])})")
             body = body.replace("self._portal", f"{root}._portal")
         docstring = _quoted(translate_docstring(_docstring(node)))
-        return f"def {node.name}({signature}) -> {result.text}:\n" + textwrap.indent(f"{docstring}\n{body}", "    ")
+        names = [source.resolve(ast.unparse(each)).rpartition(".") for each in node.decorator_list]
+        head = "".join(f"@{self.module.use(module, name, running=True)}\n" for module, _, name in names)
+        return f"{head}def {node.name}({signature}) -> {result.text}:\n" + textwrap.indent(
+            f"{docstring}\n{body}", "    "
+        )
 
     def _root(self, member: Member, node: ast.FunctionDef | ast.AsyncFunctionDef) -> str | None:
         """The first parameter that has a twin, and so a portal."""
@@ -1147,6 +1165,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from corral.client.kazoo_hints import refuse_name
 from corral.lazy import exported, load
 
 if TYPE_CHECKING:
@@ -1159,6 +1178,8 @@ __all__ = exported(NAMES)  # noqa: PLE0605
 
 
 def __getattr__(name: str) -> Any:
+    if name not in __all__:
+        refuse_name(__name__, name)
     return load(__name__, NAMES, name)
 
 

@@ -23,7 +23,7 @@ def __getattr__(name: str) -> Any:
         return importlib.import_module(f"corral.{name}")
     client = importlib.import_module("corral.client")
     if name not in client.__all__:
-        raise AttributeError(f"module 'corral' has no attribute {name!r}")
+        client.kazoo_hints.refuse_name(__name__, name)
     return getattr(client, name)
 
 

@@ -1,5 +1,7 @@
 """An asyncio client of Corral and of Apache ZooKeeper: :func:`connect`."""
 
+from typing import TYPE_CHECKING
+
 from corral.client.cache import Cache
 from corral.client.client import Client, connect
 from corral.client.errors import (
@@ -34,8 +36,10 @@ from corral.client.errors import (
     UnimplementedError,
 )
 from corral.client.follow import Follower
+from corral.client.kazoo_hints import refuse_name
 from corral.client.results import (
     CREATOR,
+    DEFAULT_ACL,
     NULL,
     OPEN,
     READ_ONLY,
@@ -58,6 +62,7 @@ from corral.jute.ops import WatcherType
 
 __all__ = [
     "CREATOR",
+    "DEFAULT_ACL",
     "NULL",
     "OPEN",
     "READ_ONLY",
@@ -114,3 +119,8 @@ __all__ = [
     "Znode",
     "connect",
 ]
+
+if not TYPE_CHECKING:
+
+    def __getattr__(name):
+        refuse_name(__name__, name)

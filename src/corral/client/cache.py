@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from corral.client.errors import ClientClosedError
+from corral.client.kazoo_hints import with_kazoo_hints
 from corral.client.lifetimes import Startable
 from corral.client.streams import Publisher
 from corral.client.subtree import Change, ChangeKind, SubtreeReader
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
     from corral.client.results import Znode
 
 
+@with_kazoo_hints
 class Cache(Startable):
     """The znodes of a subtree by their paths. Reading needs no request.
 

@@ -16,6 +16,7 @@ from corral.client.errors import (
     SessionExpired,
 )
 from corral.client.follow import Follower
+from corral.client.kazoo_hints import with_call_hint, with_kazoo_hints
 from corral.client.lifetimes import Startable
 from corral.client.operations.encoding import INT, encode_version, with_length
 from corral.client.operations.keeper_extensions import KeeperReads
@@ -26,7 +27,7 @@ from corral.client.operations.protected import ProtectedCreate
 from corral.client.operations.requests import Requests
 from corral.client.operations.tree import delete_tree, ensure, walk
 from corral.client.results import (
-    OPEN,
+    DEFAULT_ACL,
     Created,
     Listing,
     Stat,
@@ -40,12 +41,11 @@ from corral.client.results import (
     decode_number,
     decode_stat,
     decode_znode,
-    encode_acl,
 )
 from corral.client.session.addresses import parse_hosts
 from corral.client.session.calls import CreateCall, ExistsCall
 from corral.client.session.keeper import SessionKeeper
-from corral.client.settings import Settings
+from corral.client.settings import Settings, read_auth_data, read_default_acl
 from corral.client.states import State
 from corral.client.transaction import Transaction
 from corral.client.watch import Watch
@@ -73,6 +73,7 @@ _T = TypeVar("_T")
 _CONNECTED: Final = (State.CONNECTED, State.CONNECTED_READ_ONLY)
 
 
+@with_kazoo_hints
 class Client(LowLevel, KeeperReads, Startable):
     """A client of a coordination service. Made by :func:`connect`.
 
@@ -154,7 +155,7 @@ class Client(LowLevel, KeeperReads, Startable):
         return self._keeper.feed
 
     async def connected(self) -> None:
-        """Return when the client is connected."""
+        """Return when the client is connected. Without a call, ``if zk.connected:`` tells whether it is."""
         await self._feed.wait_for(*_CONNECTED)
 
     async def suspended(self) -> None:
@@ -323,7 +324,7 @@ class Client(LowLevel, KeeperReads, Startable):
         path: str,
         data: bytes = b"",
         *,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         ephemeral: bool = False,
         sequential: bool = False,
         container: bool = False,
@@ -336,7 +337,7 @@ class Client(LowLevel, KeeperReads, Startable):
         Args:
             path: the znode. A sequential path may end with ``/``; the name is then only the number.
             data: at most about 1 MB. NULL creates a znode without data, as other clients can.
-            acl: the access rights.
+            acl: the access rights; by default those of the client's ``default_acl``, or else OPEN.
             ephemeral: the znode is deleted when this session ends. It cannot have children.
             sequential: the service appends a number of ten digits, larger than all earlier ones under the same parent.
             container: the service deletes the znode after its last child.
@@ -400,7 +401,7 @@ class Client(LowLevel, KeeperReads, Startable):
 
     def set_acl(self, path: str, acl: Sequence[Acl], *, version: int | None = None) -> Awaitable[Stat]:
         """Replace the ACL of a znode and return its new stat. With ``version``, only if that is the ACL's version."""
-        body = self._encode.path(path) + encode_acl(acl) + encode_version(version)
+        body = self._encode.path(path) + self._encode.acl(path, acl) + encode_version(version)
         return self._requests.submit(OpCode.SET_ACL, body, decode_stat, path, repeatable=False)
 
     def transaction(self) -> Transaction:
@@ -409,7 +410,7 @@ class Client(LowLevel, KeeperReads, Startable):
 
     # Whole subtrees
 
-    async def ensure(self, path: str, *, acl: Sequence[Acl] = OPEN) -> None:
+    async def ensure(self, path: str, *, acl: Sequence[Acl] = DEFAULT_ACL) -> None:
         """Create ``path`` and its missing parents, the chroot included. Existing znodes are not changed.
 
         Raises NoAuthError; ConnectionLoss, after which some may have been created; SessionExpired.
@@ -552,9 +553,9 @@ class Client(LowLevel, KeeperReads, Startable):
         """
         if bool(members) == bool(joining or leaving):
             raise BadArgumentsError("reconfig: give either members, or joining and leaving")
-        request = ReconfigRequest(
-            ",".join(joining) or None, ",".join(leaving) or None, ",".join(members) or None, from_version
-        )
+        # A string is a list with commas already, as in kazoo.
+        texts = [each if isinstance(each, str) else ",".join(each or ()) for each in (joining, leaving, members)]
+        request = ReconfigRequest(texts[0] or None, texts[1] or None, texts[2] or None, from_version)
         return self._requests.submit(OpCode.RECONFIG, request.to_bytes(), decode_znode, "reconfig", repeatable=False)
 
     # Over a lost connection
@@ -575,6 +576,7 @@ class Client(LowLevel, KeeperReads, Startable):
                     raise SessionExpired(f"session {session} has ended") from None
 
 
+@with_call_hint
 def connect(
     hosts: str | Iterable[str] = "127.0.0.1:2181",
     *,
@@ -589,7 +591,9 @@ def connect(
     max_request_bytes: int = DEFAULT_MAX_BUFFER,
     max_reply_bytes: int = 64 * 1024 * 1024,
     heartbeat: bool = True,
-    default_acl: Callable[[str], Sequence[Acl]] | None = None,
+    default_acl: Sequence[Acl] | Callable[[str], Sequence[Acl]] | None = None,
+    auth_data: Iterable[tuple[str, str | bytes]] | None = None,
+    client_id: tuple[int, bytes] | None = None,
     random: Random | None = None,
 ) -> Client:
     """A client, for ``async with``::
@@ -615,8 +619,11 @@ def connect(
         max_request_bytes: the client refuses larger requests, because a server would close the connection.
         max_reply_bytes: a larger reply ends its call with ReplyTooLargeError.
         heartbeat: send pings from a thread of their own when the event loop is busy (not through TLS).
-        default_acl: gives the access rights of a new znode for its path, if the program names none. Otherwise every
-            client may do everything with it.
+        default_acl: the access rights of a new znode if the program names none, or a function that gives them for a
+            path. Without it every client may do everything with such a znode.
+        auth_data: pairs of arguments for ``add_auth``. If a server refuses one, the start raises AuthFailedError.
+        client_id: the id and the password of a session to continue. If it has ended, the state is LOST, and a new
+            session begins.
         random: decides the order of the servers and varies the waits.
 
     Raises ValueError if ``hosts`` is not a valid connect string, or a number is out of range, and ConfigError if
@@ -652,7 +659,9 @@ def connect(
         max_request_bytes,
         max_reply_bytes,
         heartbeat,
-        default_acl,
+        read_default_acl(default_acl),
         introduce,
+        read_auth_data(auth_data),
+        client_id,
     )
     return Client(settings, random if random is not None else Random())

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from corral.client.errors import ClientClosedError
+from corral.client.kazoo_hints import with_kazoo_hints
 from corral.client.lifetimes import Startable
 from corral.client.streams import Stream
 from corral.client.subtree import Change, ChangeKind, SubtreeReader
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
     from corral.client.client import Client
 
 
+@with_kazoo_hints
 class Follower(Startable):
     """Every change of a subtree, even after lost connections and sessions. An async iterator of :class:`Change`.
 

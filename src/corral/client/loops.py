@@ -8,7 +8,11 @@ from typing import Literal
 
 def check_loop(own: asyncio.AbstractEventLoop | None) -> asyncio.AbstractEventLoop:
     """The running event loop. Raises RuntimeError if it is not ``own``, the loop of the client; None allows any."""
-    running = asyncio.get_running_loop()
+    try:
+        running = asyncio.get_running_loop()
+    except RuntimeError as error:
+        error.add_note("corral.connect makes a client for asyncio. For blocking calls, use corral.sync.connect.")
+        raise
     if running is not own and own is not None:
         raise RuntimeError(
             "this client was started in another event loop: make one for each loop, or use corral.sync.connect"

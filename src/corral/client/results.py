@@ -6,7 +6,9 @@ import struct
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, NamedTuple, Self
 
+from corral.client.kazoo_hints import with_kazoo_hints
 from corral.jute import records
+from corral.jute.digest_ids import digest_id
 from corral.jute.owner import OwnerKind
 from corral.jute.primitives import JuteError, Reader, decode_text, write_int
 
@@ -30,6 +32,7 @@ NULL: Final[bytes] = _Null()
 them apart."""
 
 
+@with_kazoo_hints
 class Stat(NamedTuple):
     """The metadata of a znode. A zxid is the number of a transaction. Times are in ms since 1970, by the leader's
     clock."""
@@ -69,6 +72,7 @@ class Stat(NamedTuple):
         return datetime.fromtimestamp(self.mtime / 1000, UTC)
 
 
+@with_kazoo_hints
 class Znode(NamedTuple):
     """The data and the stat of a znode."""
 
@@ -101,6 +105,7 @@ class Created(str):
         return self.stat.czxid
 
 
+@with_kazoo_hints
 class Acl(NamedTuple):
     """An entry of an ACL. ``permissions`` are the first letters of create, delete, read, write and admin:
     ``"cdrwa"``."""
@@ -108,6 +113,19 @@ class Acl(NamedTuple):
     scheme: str
     id: str
     permissions: str = "cdrwa"
+
+    @classmethod
+    def digest(cls, user: str, password: str, permissions: str = "cdrwa", *, algorithm: str = "sha1") -> Acl:
+        """The entry for clients that call ``add_auth("digest", "user:password")``. It has only a hash of the password.
+
+        ``algorithm`` is hashlib's name for the ``digestAlg`` of the servers. Raises ValueError.
+        """
+        if not isinstance(user, str) or not isinstance(password, str):
+            raise TypeError("the user and the password are str")
+        if ":" in user:
+            raise ValueError(f"the user {user!r} contains a colon: give the user and the password separately")
+        permission_bits(permissions)
+        return cls("digest", digest_id(f"{user}:{password}".encode(), algorithm), permissions)
 
     @classmethod
     def parse(cls, text: str) -> Acl:
@@ -125,6 +143,8 @@ class Acl(NamedTuple):
 
 OPEN: Final = (Acl("world", "anyone"),)
 """Every client may do everything."""
+DEFAULT_ACL: Final = (*OPEN,)
+"""Stands for the ``default_acl`` of the client, or for OPEN if it has none. It equals OPEN; ``is`` tells them apart."""
 READ_ONLY: Final = (Acl("world", "anyone", "r"),)
 CREATOR: Final = (Acl("auth", ""),)
 """The client that creates the znode may do everything. It is recognised by its authentication."""
@@ -135,6 +155,8 @@ _SHOWN: Final = "cdrwa"
 
 def permission_bits(letters: str) -> int:
     """The permissions as bits. Raises ValueError for an unknown letter."""
+    if isinstance(letters, int):  # type: ignore[unreachable]
+        raise TypeError(f'permissions are letters, such as "cdrwa", not {letters!r}')
     bits = 0
     for letter in letters:
         if letter not in _LETTERS:
@@ -238,8 +260,10 @@ def encode_acl(acl: Sequence[Acl]) -> bytes:
     out = bytearray()
     write_int(out, len(acl))
     for entry in acl:
-        if not isinstance(entry, Acl):
-            raise TypeError(f"an ACL is a list of Acl, not of {entry!r}")
+        if not isinstance(entry, Acl) or isinstance(entry.scheme, int):  # type: ignore[unreachable]
+            raise TypeError(
+                f'an ACL is a list of Acl, not of {entry!r}: use Acl(scheme, id, "cdrwa") or Acl.digest(user, password)'
+            )
         records.Acl(permission_bits(entry.permissions), records.Id(entry.scheme, entry.id)).encode(out)
     return bytes(out)
 

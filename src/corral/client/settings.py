@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
+from corral.client.results import encode_acl
+
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Sequence
+    from collections.abc import Awaitable, Callable, Iterable, Sequence
     from ssl import SSLContext
 
     from corral.client.results import Acl
@@ -53,6 +55,10 @@ class Settings:
     """The access rights of new znodes, by path; None: every client may do everything."""
     introduce: Callable[[Preamble, str], Awaitable[object]] | None = None
     """Runs the preamble of a controller listener with a host. Raises OSError and AuthenticationError."""
+    auth_data: tuple[tuple[str, bytes], ...] = field(default=(), repr=False)
+    """Schemes and credentials with which every connection is authenticated."""
+    client_id: tuple[int, bytes] | None = field(default=None, repr=False)
+    """The id and the password of a session to continue."""
 
     def __post_init__(self) -> None:
         for name in _POSITIVE:
@@ -61,3 +67,35 @@ class Settings:
                 raise ValueError(f"{name}={value!r} is not positive")
         if not 1 <= self.session_timeout * 1000 <= _INT_MAX:
             raise ValueError(f"session_timeout={self.session_timeout!r} is not between 0.001 and {_INT_MAX / 1000} s")
+        match self.client_id:
+            case None | (int(), bytes()):
+                pass
+            case _:
+                raise TypeError("client_id is a pair: (session.id, session.password)")
+
+
+def read_auth_data(auth_data: Iterable[tuple[str, str | bytes]] | None) -> tuple[tuple[str, bytes], ...]:
+    """Check and encode the argument ``auth_data``. Raises TypeError and ValueError, which show no credential."""
+    entries: list[tuple[str, bytes]] = []
+    for entry in auth_data or ():
+        match entry:
+            case ("sasl", _):
+                raise ValueError("auth_data cannot log in with SASL: use login=Login(user, password)")
+            case (str(scheme), str(text)):
+                entries.append((scheme, text.encode()))
+            case (str(scheme), bytes(credential)):
+                entries.append((scheme, credential))
+            case _:
+                raise TypeError('auth_data is a list of pairs, such as [("digest", "user:password")]')
+    return tuple(dict.fromkeys(entries))
+
+
+def read_default_acl(
+    default_acl: Sequence[Acl] | Callable[[str], Sequence[Acl]] | None,
+) -> Callable[[str], Sequence[Acl]] | None:
+    """Turn the argument ``default_acl`` into a function of the path. Raises TypeError and ValueError."""
+    if default_acl is None or callable(default_acl):
+        return default_acl
+    acl = tuple(default_acl)
+    encode_acl(acl)
+    return lambda _: acl

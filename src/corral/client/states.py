@@ -15,6 +15,15 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
 _MASK_64: Final = (1 << 64) - 1
+_IN_KAZOO: Final = {
+    "CONNECTING": ("CONNECTING", "LOST"),
+    "CONNECTED": ("CONNECTED",),
+    "CONNECTED_READ_ONLY": ("CONNECTED", "CONNECTED_RO"),
+    "SUSPENDED": ("SUSPENDED", "CONNECTING"),
+    "LOST": ("LOST", "EXPIRED_SESSION"),
+    "CLOSED": ("LOST", "CLOSED"),
+}
+"""The values of kazoo's KazooState and KeeperState in each state."""
 
 
 class State(Enum):
@@ -39,6 +48,13 @@ class State(Enum):
     def is_connected(self) -> bool:
         """Whether there is a connection, so that at least reads are answered."""
         return self in (State.CONNECTED, State.CONNECTED_READ_ONLY)
+
+    def __eq__(self, other: object) -> bool:
+        """A state also equals the strings that kazoo has for it, such as ``KazooState.LOST``."""
+        return other in _IN_KAZOO[self.name] if isinstance(other, str) else self is other or NotImplemented
+
+    def __hash__(self) -> int:
+        return hash(self.name)
 
 
 class Session:
@@ -84,6 +100,11 @@ class StateFeed:
         self._waiting: dict[State, set[asyncio.Future[State]]] = {}
         self._changes: Publisher[State] = Publisher()
         self._undelivered: deque[State] = deque()
+
+    @property
+    def callbacks(self) -> list[Callable[[State], object]]:
+        """The callbacks that were added."""
+        return list(self._changes.callbacks)
 
     def add(self, callback: Callable[[State], object]) -> None:
         """Call ``callback`` with each new state."""

@@ -17,6 +17,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from corral.client.errors import ClientClosedError, ConnectionLoss, NoAuthError, NoNodeError, SessionExpired
+from corral.client.kazoo_hints import with_kazoo_hints
 from corral.client.states import State
 from corral.client.watches import EventKind, WatchEvent
 
@@ -47,6 +48,7 @@ class ChangeKind(Enum):
     """The connection was lost. The next changes are newest states; intermediate ones may be missing."""
 
 
+@with_kazoo_hints
 class Change(NamedTuple):
     """A change of one znode."""
 

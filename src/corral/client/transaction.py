@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from corral.client.errors import KeeperError, RuntimeInconsistencyError, TransactionError
+from corral.client.kazoo_hints import with_kazoo_hints
 from corral.client.operations.keeper_extensions import encode_limit, require
 from corral.client.operations.multi import add_operation, decode_results, finish
-from corral.client.results import OPEN, Created, Stat
+from corral.client.results import DEFAULT_ACL, Created, Stat
 from corral.jute import records
 from corral.jute.keeper import (
     KEEPER_WRITES,
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from corral.client.results import Acl
 
 
+@with_kazoo_hints
 class Transaction:
     """Collects writes, and commits them at the end of the ``async with`` block, unless the block fails.
 
@@ -77,7 +79,7 @@ class Transaction:
         path: str,
         data: bytes = b"",
         *,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         ephemeral: bool = False,
         sequential: bool = False,
         container: bool = False,
@@ -113,7 +115,7 @@ class Transaction:
         self._add(KeeperOp.CHECK_STAT, self._encode.versioned(path, None) + records.Stat(*stat).to_bytes(), path)
 
     def create_if_absent(
-        self, path: str, data: bytes = b"", *, acl: Sequence[Acl] = OPEN, ephemeral: bool = False
+        self, path: str, data: bytes = b"", *, acl: Sequence[Acl] = DEFAULT_ACL, ephemeral: bool = False
     ) -> None:
         """Add the creation of a znode. If the znode exists, it stays as it is."""
         _, body = self._encode.create(path, data, acl=acl, ephemeral=ephemeral)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
+from corral.client.kazoo_hints import with_kazoo_hints
 from corral.client.lifetimes import Startable
 from corral.client.states import State
 from corral.client.streams import Stream
@@ -20,6 +21,7 @@ QUEUED_MAX: Final = 65_536
 """Events that wait for a slow reader. If there are more, all are dropped, and the reader gets one MISSED instead."""
 
 
+@with_kazoo_hints
 class Watch(Startable):
     """Every event of a znode or a subtree, from start to close.
 

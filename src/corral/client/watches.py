@@ -8,6 +8,7 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from corral.client.kazoo_hints import with_kazoo_hints
 from corral.jute.ops import OpCode, WatcherType
 from corral.jute.records import SetWatches, SetWatches2
 
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
 PIECE_BYTES: Final = 128 * 1024
 """The largest total size of the paths in one setWatches. Apache's client has the same limit; servers accept much more.
 """
+_IN_KAZOO: Final = {"DATA_CHANGED": "CHANGED", "CHILDREN_CHANGED": "CHILD", "LOST": "NONE"}
 
 
 class EventKind(IntEnum):
@@ -35,6 +37,15 @@ class EventKind(IntEnum):
     CHILD_WATCH_REMOVED = 6
     PERSISTENT_WATCH_REMOVED = 7
 
+    def __eq__(self, other: object) -> bool:
+        """A kind also equals the string that kazoo has for it, such as ``EventType.CHANGED``."""
+        return other == _IN_KAZOO.get(self.name, self.name) if isinstance(other, str) else int.__eq__(self, other)
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    __hash__ = int.__hash__
+
     # An IntEnum would be printed as its number.
 
     def __str__(self) -> str:
@@ -44,6 +55,7 @@ class EventKind(IntEnum):
         return int.__format__(self, specification) if specification else str(self)
 
 
+@with_kazoo_hints
 class WatchEvent(NamedTuple):
     """An event of a znode."""
 

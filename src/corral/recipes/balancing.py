@@ -14,7 +14,7 @@ from math import ceil
 from typing import TYPE_CHECKING, NamedTuple
 from uuid import uuid4
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.client.errors import BadVersionError, KeeperError, NodeExistsError, NoNodeError, TransactionError
 from corral.recipes.retry import delete_own, retry
 
@@ -79,7 +79,7 @@ class Balancer:
         policy: Policy = Policy.LEAST_VISITED,
         *,
         weight: Callable[[Member], float] | None = None,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
     ) -> None:
         """Prepare it; nothing is sent yet.
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.client import ConnectionLoss, Created, SessionExpired, Znode
 from corral.client.errors import BadVersionError, NodeExistsError, NoNodeError, TransactionError
+from corral.client.kazoo_hints import with_kazoo_hints
 from corral.client.wakeup import Wakeup
 from corral.recipes.retry import create_own, delete_own, retry
 
@@ -63,9 +64,22 @@ class Barrier:
             else:
                 return True
 
-    async def wait(self) -> None:
-        """Return when the barrier does not exist or has been removed, even if there is a new one by then. Continues
-        after lost connections and sessions. A cancelled call leaves nothing behind."""
+    async def wait(self, timeout: float | None = None) -> bool:
+        """Return True when the barrier does not exist or has been removed, even if there is a new one by then. Returns
+        False after ``timeout`` seconds; with 0, it looks once.
+
+        Continues after lost connections and sessions. A cancelled call leaves nothing behind.
+        """
+        if timeout is not None and timeout <= 0:
+            return await retry(self._zk, lambda: self._zk.exists(self.path)) is None
+        try:
+            async with asyncio.timeout(timeout):
+                await self._wait_for_removal()
+        except TimeoutError:
+            return False
+        return True
+
+    async def _wait_for_removal(self) -> None:
         czxid: int | None = None
         while True:
             changed = self._changed.next
@@ -76,6 +90,7 @@ class Barrier:
             await changed.wait()
 
 
+@with_kazoo_hints
 class DoubleBarrier:
     """Members begin together when enough have entered, and end together when all have left::
 

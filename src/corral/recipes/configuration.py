@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from enum import Enum
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar, cast
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.client.errors import NodeExistsError, NoNodeError
 from corral.client.lifetimes import Startable
 from corral.client.streams import Publisher
@@ -114,7 +114,7 @@ class Configuration(Startable, Generic[_T]):
         default: _T | None = None,
         history: int = HISTORY,
         author: str = "",
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
     ) -> None:
         """Prepare it; nothing is sent yet.
 

@@ -12,6 +12,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, Final, Generic, NamedTuple, TypeVar
 
 from corral.client.errors import BadVersionError, NodeExistsError, NoNodeError, TransactionError
+from corral.client.kazoo_hints import with_kazoo_hints
 from corral.client.lifetimes import Closable
 from corral.recipes.receipts import Receipts
 from corral.recipes.retry import retry
@@ -46,6 +47,7 @@ class Change(NamedTuple, Generic[_T]):
     """The transaction. It is larger for each later change."""
 
 
+@with_kazoo_hints
 class AtomicValue(Closable, Generic[_T]):
     """A value that is changed by compare-and-set, with the version of its znode.
 
@@ -157,6 +159,7 @@ class Layout(Enum):
     """Eight bytes, big-endian: Curator's DistributedAtomicLong."""
 
 
+@with_kazoo_hints
 class Counter(AtomicValue[int]):
     """A whole number::
 

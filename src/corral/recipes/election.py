@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import logging
 from typing import TYPE_CHECKING, TypeVar
 
-from corral.client import OPEN, ClientClosedError
+from corral.client import DEFAULT_ACL, ClientClosedError
+from corral.client.kazoo_hints import with_kazoo_hints
 from corral.client.lifetimes import Startable
 from corral.client.streams import Publisher
 from corral.recipes.locks.lock import QueueContender
@@ -27,6 +29,7 @@ _T = TypeVar("_T")
 log = logging.getLogger("corral.recipes")
 
 
+@with_kazoo_hints
 class Election(QueueContender):
     """An election at ``path``, for a coroutine that must run in only one place::
 
@@ -44,7 +47,7 @@ class Election(QueueContender):
         path: str,
         identifier: str | None = None,
         *,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         dialect: Dialect = KAZOO,
     ) -> None:
         super().__init__(client, path, identifier, acl, name=dialect.lock, shared=False)
@@ -59,6 +62,7 @@ class Election(QueueContender):
 
         Raises RuntimeError if this object already takes part, and ClientClosedError when the client is closed.
         """
+        _check_takes_held(lead)
         while True:
             held = await self.acquire()
             try:
@@ -94,7 +98,7 @@ class LeaderLatch(Startable):
         path: str,
         identifier: str | None = None,
         *,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         dialect: Dialect = KAZOO,
     ) -> None:
         self._contender = QueueContender(client, path, identifier, acl, name=dialect.latch, shared=False)
@@ -201,6 +205,17 @@ class LeaderLatch(Startable):
 
     def _lost(self) -> None:
         self._changes.publish(False)
+
+
+def _check_takes_held(lead: Callable[..., object]) -> None:
+    """Raise TypeError now, and not only when this client becomes the leader."""
+    try:
+        inspect.signature(lead, follow_wrapped=False).bind(None)
+    except ValueError:
+        # Some built-in functions have no signature.
+        return
+    except TypeError as error:
+        raise TypeError(f"run() calls its function with one argument ({error}): use run(lambda held: ...)") from None
 
 
 def _log_failure(task: asyncio.Task[None]) -> None:

@@ -10,8 +10,9 @@ import logging
 from enum import Enum
 from typing import TYPE_CHECKING, NamedTuple
 
-from corral.client import OPEN, ChangeKind
+from corral.client import DEFAULT_ACL, ChangeKind
 from corral.client.errors import BadVersionError, ClientClosedError, NodeExistsError, NoNodeError
+from corral.client.kazoo_hints import with_kazoo_hints
 from corral.client.lifetimes import Startable
 from corral.client.streams import Publisher
 from corral.jute.owner import OwnerKind
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("corral.recipes")
 
 
+@with_kazoo_hints
 class Registration(Startable):
     """Keeps a member registered, from start to close.
 
@@ -38,7 +40,9 @@ class Registration(Startable):
     session of the same process, until it expires.
     """
 
-    def __init__(self, zk: Client, group: str, name: str, data: bytes = b"", *, acl: Sequence[Acl] = OPEN) -> None:
+    def __init__(
+        self, zk: Client, group: str, name: str, data: bytes = b"", *, acl: Sequence[Acl] = DEFAULT_ACL
+    ) -> None:
         """Prepare it; nothing is sent yet. A missing group is created with the same ``acl``."""
         if not name or "/" in name:
             raise ValueError(f"{name!r} is not a valid name: it must not be empty or contain a slash")
@@ -196,6 +200,7 @@ class MemberEvent(NamedTuple):
     """The current state; for a member that has left, its last state."""
 
 
+@with_kazoo_hints
 class Members(Startable):
     """The members of a group, kept in memory. Reading needs no request.
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.client.errors import ClientClosedError, NodeExistsError, NoNodeError
 from corral.client.lifetimes import Startable
 from corral.client.wakeup import Wakeup
@@ -28,7 +28,7 @@ class Notice(NamedTuple):
     was deleted meanwhile."""
 
 
-async def notify(zk: Client, path: str, data: bytes = b"", *, acl: Sequence[Acl] = OPEN) -> None:
+async def notify(zk: Client, path: str, data: bytes = b"", *, acl: Sequence[Acl] = DEFAULT_ACL) -> None:
     """Send ``data`` to all listeners of ``path``. It replaces the last message. ``acl`` is used when the znode is
     created.
 

@@ -14,7 +14,7 @@ import logging
 from collections import deque
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from corral.client import OPEN, EventKind
+from corral.client import DEFAULT_ACL, EventKind
 from corral.client.errors import ClientClosedError, NodeExistsError, NoNodeError
 from corral.client.lifetimes import Startable
 from corral.client.states import State
@@ -73,7 +73,7 @@ class Topic:
     memory. The service keeps between ``kept`` and 1.1 times as many messages.
     """
 
-    def __init__(self, zk: Client, path: str, *, kept: int = KEPT, acl: Sequence[Acl] = OPEN) -> None:
+    def __init__(self, zk: Client, path: str, *, kept: int = KEPT, acl: Sequence[Acl] = DEFAULT_ACL) -> None:
         """Prepare it; nothing is sent yet. ``acl`` is for all znodes that are created."""
         zk.check_path(path)
         if kept < 1:

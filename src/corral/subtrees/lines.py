@@ -24,7 +24,7 @@ import itertools
 import json
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from corral.client import NULL, OPEN, Acl
+from corral.client import DEFAULT_ACL, NULL, Acl
 from corral.jute.errors import BadArgumentsError
 from corral.jute.owner import TTL_MAX_MS, OwnerKind
 from corral.jute.paths import validate_path
@@ -223,7 +223,7 @@ def _data(value: object, place: str) -> bytes:
 
 def _acl(value: object, place: str) -> tuple[Acl, ...]:
     if value is None:
-        return OPEN
+        return DEFAULT_ACL
     if not isinstance(value, list) or not value:
         raise SubtreeError(f"{place}: the acl is not a list of scheme:id:permissions")
     entries: list[Acl] = []

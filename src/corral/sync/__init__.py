@@ -8,6 +8,7 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING, Any
 
+from corral.client.kazoo_hints import refuse_name
 from corral.sync.client import *  # noqa: F403
 from corral.sync.client import __all__ as _client_names
 from corral.sync.threads import CancelScope
@@ -20,6 +21,6 @@ __all__ = [*_client_names, "CancelScope", "recipes"]  # noqa: PLE0604
 
 def __getattr__(name: str) -> Any:
     # Loaded when they are first used, because most programs need only a few of them, or none.
-    if name == "recipes":
-        return importlib.import_module("corral.sync.recipes")
-    raise AttributeError(f"module 'corral.sync' has no attribute {name!r}")
+    if name != "recipes":
+        refuse_name(__name__, name)
+    return importlib.import_module("corral.sync.recipes")

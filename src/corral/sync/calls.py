@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from dataclasses import replace
+from random import Random
 from typing import TYPE_CHECKING, Any
 
 from corral.client.caller import CALLING_THREAD
@@ -17,6 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from corral.client.session.calls import Call
+    from corral.client.states import State
 
 CLOSED = "the client is closed"
 
@@ -147,11 +150,31 @@ class ThreadedClient(Client):
 
     _requests_type = ThreadedRequests
     _requests: ThreadedRequests
+    _first_id = 0
+
+    def __hash__(self) -> int:
+        # A blocking client keeps its hash when it is started again.
+        return self._first_id or id(self)
 
     @classmethod
     def like(cls, client: Client) -> ThreadedClient:
         """A new client with the settings of ``client``."""
         return cls(client.settings, client._random)
+
+    def successor(self) -> ThreadedClient:
+        """A new client with the settings and the credentials that this one has now."""
+        # A refused credential of the settings is sent again. Without it the start would succeed, unauthenticated.
+        auth_data = tuple(dict.fromkeys([*self.settings.auth_data, *self._keeper.credentials]))
+        settings = replace(self.settings, auth_data=auth_data, client_id=self._keeper.client_id)
+        # Forked processes with the same random numbers would take each other's protected znodes for their own.
+        client = type(self)(settings, Random())
+        client._first_id = hash(self)
+        return client
+
+    @property
+    def state_callbacks(self) -> list[Callable[[State], object]]:
+        """The callbacks of ``on_state``."""
+        return self._keeper.feed.callbacks
 
     def bind(self, loop: asyncio.AbstractEventLoop, thread_id: int) -> None:
         """Run on ``loop``, which runs in the thread ``thread_id``."""

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from corral.client import (
     CREATOR,
+    DEFAULT_ACL,
     NULL,
     OPEN,
     READ_ONLY,
@@ -60,6 +61,7 @@ from corral.client import (
 )
 from corral.client.client import Client as AsyncClient
 from corral.client.client import connect as async_connect
+from corral.client.kazoo_hints import with_call_hint
 from corral.jute.primitives import DEFAULT_MAX_BUFFER
 from corral.sync.cache import Cache
 from corral.sync.calls import ThreadedClient
@@ -84,6 +86,7 @@ _T = TypeVar("_T")
 
 __all__ = [
     "CREATOR",
+    "DEFAULT_ACL",
     "NULL",
     "OPEN",
     "READ_ONLY",
@@ -190,11 +193,18 @@ class Client(Twin[AsyncClient], of=AsyncClient):
         return self._original.settings
 
     def start(self) -> Self:
-        """Connect. ``with`` calls this.
+        """Connect. ``with`` calls this. Does nothing if the client is running.
+
+        After ``close``, or in a forked child process, this begins a new session. The client keeps its credentials and
+        the callbacks of ``on_state``. Watches, caches and recipes stay closed: make them again.
 
         Raises ConnectionLoss if no server accepts the client; the message has the answer of each server.
         """
-        self._portal.start(self._original.start)
+        portal = self._portal.renewed()
+        # In this order, another thread never uses the new portal with the old client.
+        self._original = portal.client
+        self._portal = portal
+        portal.start()
         return self
 
     def close(self) -> None:
@@ -213,7 +223,7 @@ class Client(Twin[AsyncClient], of=AsyncClient):
     @property
     def state(self) -> State:
         """The state of connection and session."""
-        return self._original.state
+        return State.CLOSED if self._portal.is_forked else self._original.state
 
     @property
     def session(self) -> Session | None:
@@ -231,7 +241,7 @@ class Client(Twin[AsyncClient], of=AsyncClient):
         return self._original.last_zxid
 
     def connected(self) -> None:
-        """Return when the client is connected."""
+        """Return when the client is connected. Without a call, ``if zk.connected:`` tells whether it is."""
         self._portal.call(self._original.connected)
 
     def suspended(self) -> None:
@@ -355,7 +365,7 @@ class Client(Twin[AsyncClient], of=AsyncClient):
         path: str,
         data: bytes = b"",
         *,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         ephemeral: bool = False,
         sequential: bool = False,
         container: bool = False,
@@ -368,7 +378,7 @@ class Client(Twin[AsyncClient], of=AsyncClient):
         Args:
             path: the znode. A sequential path may end with ``/``; the name is then only the number.
             data: at most about 1 MB. NULL creates a znode without data, as other clients can.
-            acl: the access rights.
+            acl: the access rights; by default those of the client's ``default_acl``, or else OPEN.
             ephemeral: the znode is deleted when this session ends. It cannot have children.
             sequential: the service appends a number of ten digits, larger than all earlier ones under the same parent.
             container: the service deletes the znode after its last child.
@@ -421,7 +431,7 @@ class Client(Twin[AsyncClient], of=AsyncClient):
         """Several writes that are done together or not at all."""
         return Transaction._of(self._portal, self._original.transaction())
 
-    def ensure(self, path: str, *, acl: Sequence[Acl] = OPEN) -> None:
+    def ensure(self, path: str, *, acl: Sequence[Acl] = DEFAULT_ACL) -> None:
         """Create ``path`` and its missing parents, the chroot included. Existing znodes are not changed.
 
         Raises NoAuthError; ConnectionLoss, after which some may have been created; SessionExpired.
@@ -548,6 +558,7 @@ class Client(Twin[AsyncClient], of=AsyncClient):
         return self._portal.call(self._original.persist, self._portal.body(operation))
 
 
+@with_call_hint
 def connect(
     hosts: str | Iterable[str] = "127.0.0.1:2181",
     *,
@@ -562,7 +573,9 @@ def connect(
     max_request_bytes: int = DEFAULT_MAX_BUFFER,
     max_reply_bytes: int = 64 * 1024 * 1024,
     heartbeat: bool = True,
-    default_acl: Callable[[str], Sequence[Acl]] | None = None,
+    default_acl: Sequence[Acl] | Callable[[str], Sequence[Acl]] | None = None,
+    auth_data: Iterable[tuple[str, str | bytes]] | None = None,
+    client_id: tuple[int, bytes] | None = None,
     random: Random | None = None,
 ) -> Client:
     """A client, for ``with``::
@@ -588,8 +601,11 @@ def connect(
         max_request_bytes: the client refuses larger requests, because a server would close the connection.
         max_reply_bytes: a larger reply ends its call with ReplyTooLargeError.
         heartbeat: send pings from a thread of their own when the event loop is busy (not through TLS).
-        default_acl: gives the access rights of a new znode for its path, if the program names none. Otherwise every
-            client may do everything with it.
+        default_acl: the access rights of a new znode if the program names none, or a function that gives them for a
+            path. Without it every client may do everything with such a znode.
+        auth_data: pairs of arguments for ``add_auth``. If a server refuses one, the start raises AuthFailedError.
+        client_id: the id and the password of a session to continue. If it has ended, the state is LOST, and a new
+            session begins.
         random: decides the order of the servers and varies the waits.
 
     Raises ValueError if ``hosts`` is not a valid connect string, or a number is out of range, and ConfigError if
@@ -610,6 +626,8 @@ def connect(
             max_reply_bytes=max_reply_bytes,
             heartbeat=heartbeat,
             default_acl=default_acl,
+            auth_data=auth_data,
+            client_id=client_id,
             random=random,
         )
     )

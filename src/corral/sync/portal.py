@@ -20,7 +20,7 @@ from corral.sync.calls import CLOSED, Answer, LoopCall, ThreadedClient
 from corral.sync.loop_thread import LoopThread
 from corral.sync.threads import Callback, Carried, ProgramThreads, Scope, body, current_scope
 from corral.sync.twin import twin_of
-from corral.sync.waiting import Latch
+from corral.sync.waiting import CooperativeLock, Latch
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator
@@ -35,7 +35,8 @@ _S = TypeVar("_S")
 _H = TypeVar("_H", bound="Held | None")
 _P = ParamSpec("_P")
 
-_FORKED: Final = "this client belongs to the process that was forked; make another one after the fork"
+_FORKED: Final = "this client belongs to the process that was forked; call start(), or make another one after the fork"
+_RESTARTED: Final = "the client was started again after this object was made; make the object again"
 _EXIT_PATIENCE_S: Final = 1.0
 """How long the end of the program waits for a client that was not closed."""
 _AFTERWARDS_PATIENCE_S: Final = 1.0
@@ -74,11 +75,14 @@ class Portal:
     """
 
     def __init__(self, client: Client) -> None:
-        self._client = client
+        self.client = client
         self._is_direct = isinstance(client, ThreadedClient)
         self._life = _Life()
         self._threads = ProgramThreads()
         self._changing = allocate_lock()
+        self._starting = CooperativeLock()
+        self._is_started = False
+        self._successor: Portal | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: LoopThread | None = None
         self._thread_id = 0
@@ -202,7 +206,8 @@ class Portal:
 
     def _refused(self) -> RuntimeError:
         reason = self._life.refusal or CLOSED
-        return ClientClosedError(reason) if reason is CLOSED else RuntimeError(reason)
+        message = reason if self._successor is None else _RESTARTED
+        return ClientClosedError(message) if reason is CLOSED else RuntimeError(message)
 
     def enter(self, manager: AbstractAsyncContextManager[_T]) -> _T:
         """Enter an asynchronous context manager. If the caller is interrupted after it was entered, it is left
@@ -339,20 +344,37 @@ class Portal:
 
     # Life
 
-    def start(self, function: Callable[[], Awaitable[object]]) -> None:
-        """Make the first call. If it fails, the client is closed."""
-        try:
-            self.call(function)
-        except BaseException:
-            self.close()
-            raise
+    def start(self) -> None:
+        """Start the client, unless it is running. If that fails, the client is closed."""
+        self._enter()
+        with self._starting:
+            if self._is_started:
+                return
+            try:
+                self.call(self.client.start)
+            except BaseException:
+                self.close()
+                raise
+            self._is_started = True
+
+    def renewed(self) -> Portal:
+        """This portal; or one with a new client, if this one is closed or belongs to the parent process."""
+        with self._changing:
+            if self._life.refusal is None or not isinstance(self.client, ThreadedClient):
+                return self
+            if self._successor is None:
+                portal = self._successor = Portal(self.client.successor())
+                for each in self.client.state_callbacks:
+                    if isinstance(each, Callback):
+                        portal.client.on_state(portal.callback(each.function))
+        return self._successor.renewed()
 
     def close(self) -> None:
         """Close the client and end the threads. Does nothing if it was closed before, or after a fork."""
         if self._life.refusal is _FORKED:
             return
         try:
-            self.call(self._client.close)
+            self.call(self.client.close)
         except ClientClosedError:
             if self._life.refusal is not CLOSED:
                 raise
@@ -367,8 +389,8 @@ class Portal:
                 self._thread = LoopThread(self._life.end)
                 loop, self._thread_id = self._thread.loop, self._thread.ident
                 self._threads.open()
-                if isinstance(self._client, ThreadedClient):
-                    self._client.bind(loop, self._thread_id)
+                if isinstance(self.client, ThreadedClient):
+                    self.client.bind(loop, self._thread_id)
                 self._loop = loop
             return self._loop
 
@@ -392,9 +414,9 @@ class Portal:
         if self._loop is None or life.refusal is not None:
             return
         life.refusal = CLOSED
-        warnings.warn(f"{self._client!r} was not closed", ResourceWarning, stacklevel=2, source=self)
+        warnings.warn(f"{self.client!r} was not closed", ResourceWarning, stacklevel=2, source=self)
         with contextlib.suppress(RuntimeError):
-            self._loop.call_soon_threadsafe(_start, _Closing(self._client, self._loop).run)
+            self._loop.call_soon_threadsafe(_start, _Closing(self.client, self._loop).run)
         self._threads.finish()
 
     def __del__(self) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
 import logging
 import sys
 import weakref
@@ -316,4 +317,7 @@ def body(
                 scope.cancel()
         return await over
 
+    # Election.run checks the parameters of the program's function.
+    with contextlib.suppress(ValueError):
+        run.__signature__ = inspect.signature(function, follow_wrapped=False)  # type: ignore[attr-defined]
     return run

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.client.results import OPEN
+from corral.client.results import DEFAULT_ACL
 from corral.client.transaction import Transaction as AsyncTransaction
 from corral.sync.twin import Twin
 
@@ -66,7 +66,7 @@ class Transaction(Twin[AsyncTransaction], of=AsyncTransaction):
         path: str,
         data: bytes = b"",
         *,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         ephemeral: bool = False,
         sequential: bool = False,
         container: bool = False,
@@ -101,7 +101,7 @@ class Transaction(Twin[AsyncTransaction], of=AsyncTransaction):
         self._original.check_stat(path, stat)
 
     def create_if_absent(
-        self, path: str, data: bytes = b"", *, acl: Sequence[Acl] = OPEN, ephemeral: bool = False
+        self, path: str, data: bytes = b"", *, acl: Sequence[Acl] = DEFAULT_ACL, ephemeral: bool = False
     ) -> None:
         """Add the creation of a znode. If the znode exists, it stays as it is."""
         self._original.create_if_absent(path, data, acl=acl, ephemeral=ephemeral)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar
 
+from corral.client.kazoo_hints import with_kazoo_hints
 from corral.sync.waiting import CooperativeLock
 
 if TYPE_CHECKING:
@@ -27,6 +28,7 @@ class Twin(Generic[_Original]):
     def __init_subclass__(cls, *, of: type) -> None:
         super().__init_subclass__()
         Twin._twins[of] = cls
+        with_kazoo_hints(cls, of)
 
     def __init__(self) -> None:
         raise TypeError(f"a {type(self).__name__} cannot be made directly; other calls return it")

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import logging
 import struct
 from typing import TYPE_CHECKING, Final
 
-from corral.client.errors import BadArgumentsError
-from corral.client.results import NULL, OPEN, encode_acl
+from corral.client.errors import BadArgumentsError, InvalidAclError
+from corral.client.results import DEFAULT_ACL, NULL, OPEN, encode_acl
+from corral.jute.digest_ids import has_hash
 from corral.jute.ops import CreateMode, OpCode
 from corral.jute.owner import TTL_MAX_MS
 from corral.jute.paths import validate_path
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Collection, Sequence
 
     from corral.client.results import Acl
 
@@ -21,6 +23,8 @@ _CREATE_TAIL: Final = struct.Struct(">iq")
 _OPEN_BYTES: Final = encode_acl(OPEN)
 _INT_MAX: Final = 0x7FFFFFFF
 
+log = logging.getLogger("corral.client")
+
 
 class Encoder:
     """Encodes requests of a client whose paths are below ``chroot`` (``""``: no chroot).
@@ -28,9 +32,17 @@ class Encoder:
     In this class a *key* is the full path on the server, encoded.
     """
 
-    def __init__(self, chroot: str, default_acl: Callable[[str], Sequence[Acl]] | None = None) -> None:
-        """``default_acl`` gives the access rights of new znodes for which the program names none."""
+    def __init__(
+        self,
+        chroot: str,
+        default_acl: Callable[[str], Sequence[Acl]] | None = None,
+        credentials: Collection[tuple[str, bytes]] = (),
+    ) -> None:
+        """``default_acl`` gives the access rights of new znodes for which the program names none. ``credentials`` are
+        those of the client at any moment."""
         self._default_acl = default_acl
+        self._credentials = credentials
+        self._has_warned = False
         self._chroot = chroot
         self._chroot_bytes = chroot.encode()
 
@@ -63,11 +75,32 @@ class Encoder:
         """A path and the version that the znode must have; None: any."""
         return self.path(path) + encode_version(version)
 
-    def access(self, path: str, acl: Sequence[Acl]) -> bytes:
-        """The access rights of a new znode."""
-        if acl is not OPEN:
-            return encode_acl(acl)
-        return _OPEN_BYTES if self._default_acl is None else encode_acl(self._default_acl(path))
+    def access(self, path: str, acl: Sequence[Acl] | None) -> bytes:
+        """The access rights of a new znode. None stands for the default, as in kazoo."""
+        if acl is DEFAULT_ACL or acl is None:
+            acl = OPEN if self._default_acl is None else self._default_acl(path)
+        return _OPEN_BYTES if acl is OPEN else self.acl(path, acl)
+
+    def acl(self, path: str, acl: Sequence[Acl]) -> bytes:
+        """An ACL. Raises InvalidAclError if it would store a password of this client."""
+        encoded = encode_acl(acl)
+        for entry in acl:
+            if entry.scheme != "digest":
+                continue
+            if ("digest", entry.id.encode(errors="replace")) in self._credentials:
+                raise InvalidAclError(
+                    f"{path}: the ACL has a password in place of its hash, and would lock its user out: "
+                    "use Acl.digest(user, password)"
+                )
+            # This is not refused, because a copy of a znode must keep whatever ACL the servers have accepted.
+            if not has_hash(entry.id) and not self._has_warned:
+                self._has_warned = True
+                log.warning(
+                    "%s: no login matches a digest entry of the ACL, because it has no hash of a password: "
+                    "use Acl.digest(user, password)",
+                    path,
+                )
+        return encoded
 
     def set(self, path: str, data: bytes, version: int | None) -> bytes:
         """The body of a setData."""
@@ -125,5 +158,5 @@ def _encode_data(data: bytes, path: str) -> bytes:
     if data is NULL:
         return b"\xff\xff\xff\xff"
     if not isinstance(data, (bytes, bytearray, memoryview)):
-        raise TypeError(f"{path}: data is bytes, not {type(data).__name__}")
+        raise TypeError(f"{path}: data is bytes, not {type(data).__name__}: use text.encode(), or NULL for no data")
     return INT.pack(len(data)) + data

@@ -34,7 +34,7 @@ class Requests:
 
     def __init__(self, keeper: SessionKeeper) -> None:
         self.keeper = keeper
-        self.encode = Encoder(keeper.settings.chroot, keeper.settings.default_acl)
+        self.encode = Encoder(keeper.settings.chroot, keeper.settings.default_acl, keeper.credentials)
         self.loop: asyncio.AbstractEventLoop | None = None
         """The event loop of the client; None before it is started."""
         self.keeper_features: tuple[Connection | None, KeeperFeature] = None, KeeperFeature.NONE

@@ -64,7 +64,14 @@ class SessionKeeper:
         self._hosts = HostList(settings.addresses, random)
         self._loop: asyncio.AbstractEventLoop
         self._waiting: deque[Call] = deque()
-        self._credentials: list[tuple[str, bytes]] = []
+        self.credentials: list[tuple[str, bytes]] = list(settings.auth_data)
+        """The schemes and credentials that are sent on each connection."""
+        self._unconfirmed = set(settings.auth_data)
+        """The credentials of the settings that no server has accepted yet."""
+        self._authenticated = asyncio.Event()
+        """Set when the start need not wait for those any longer."""
+        self.client_id = settings.client_id
+        """The session that the first connection continues; None after a server has responded to that."""
         self._zxid = 0
         self._runner: asyncio.Task[None] | None = None
         self._seeker: asyncio.Task[None] | None = None
@@ -89,11 +96,11 @@ class SessionKeeper:
 
         Raises:
             ConnectionLoss: no server accepted the client within ``connect_timeout``. The client is closed.
-            AuthFailedError: a server refused the login. The client is closed.
+            AuthFailedError: a server refused the login or a credential. The client is closed.
             ClientClosedError: the client was closed meanwhile, or before.
         """
         if self._runner is not None or self._closing:
-            raise ClientClosedError("a client is started once; make another one")
+            raise ClientClosedError("an asyncio client is started once; make another one")
         self._loop = asyncio.get_running_loop()
         self._runner = self.spawn(self._run(), "connections")
         if self._heartbeat is not None:
@@ -101,6 +108,8 @@ class SessionKeeper:
         try:
             async with asyncio.timeout(self.settings.connect_timeout):
                 reached = await self.feed.reached(State.CONNECTED, State.CONNECTED_READ_ONLY)
+                if self._unconfirmed:
+                    await self._authenticated.wait()
         except TimeoutError:
             await self.close()
             raise ConnectionLoss(
@@ -110,9 +119,9 @@ class SessionKeeper:
             await self.close()
             raise
         if self._refusal is not None:
-            await self._tasks_ended()
+            await self.close()
             raise self._refusal
-        if reached is State.CLOSED:
+        if reached is State.CLOSED or self._unconfirmed:
             raise ClientClosedError("the client was closed before it was connected")
 
     async def close(self) -> None:
@@ -145,6 +154,7 @@ class SessionKeeper:
             await asyncio.wait(left)
 
     def _shut_down(self) -> None:
+        self._authenticated.set()
         if self._heartbeat is not None:
             self._heartbeat.stop()
         for timer in (self._overdue_timer, self._expiry_timer):
@@ -287,8 +297,8 @@ class SessionKeeper:
                 else:
                     answer.set_result(None)
 
-        if entry not in self._credentials:
-            self._credentials.append(entry)
+        if entry not in self.credentials:
+            self.credentials.append(entry)
         self._send_credential(self.connection, entry, answered)
         await answer
 
@@ -298,11 +308,17 @@ class SessionKeeper:
         scheme, credential = entry
 
         def check(error: int) -> None:
-            if error == ErrorCode.AUTH_FAILED and entry in self._credentials:
+            if error == ErrorCode.AUTH_FAILED and entry in self.credentials:
                 # The server closes the connection after refusing a credential. Sent again, it would end every
                 # connection.
-                self._credentials.remove(entry)
+                self.credentials.remove(entry)
                 log.error("%s refused the %s credential; it will not be sent again", connection.address, scheme)
+            if entry in self._unconfirmed and error != ErrorCode.CONNECTION_LOSS:
+                self._unconfirmed.remove(entry)
+                if error:
+                    self._refusal = AuthFailedError(f"{connection.address} refused the {scheme} credential")
+                if error or not self._unconfirmed:
+                    self._authenticated.set()
             if answered is not None:
                 answered(error)
 
@@ -376,13 +392,8 @@ class SessionKeeper:
         settings, session = self.settings, self.session
         # The ensemble does not know a session that a read-only server has begun.
         known = session if session is not None and not session.read_only else None
-        request = ConnectRequest(
-            0,
-            self._zxid,
-            round(settings.session_timeout * 1000),
-            known.id if known is not None else 0,
-            known.password if known is not None else _NO_PASSWORD,
-        )
+        session_id, password = (known.id, known.password) if known is not None else self.client_id or (0, _NO_PASSWORD)
+        request = ConnectRequest(0, self._zxid, round(settings.session_timeout * 1000), session_id, password)
         connection, response, read_only = await dial(
             self,
             address,
@@ -399,6 +410,11 @@ class SessionKeeper:
             raise ConnectionResetError(connection.reason)
         if response.timeout_ms <= 0:
             connection.abort("the server refused the session")
+            if self.client_id is not None:
+                log.warning("%s does not know the session of client_id, or its password is wrong", address)
+                self.client_id = None
+                self.feed.change(State.LOST)
+                return None
             if known is None:
                 raise ConnectionRefusedError("the server refused a new session")
             if self.session is known:
@@ -421,6 +437,7 @@ class SessionKeeper:
                 timer.cancel()
         self._expiry_timer = self._overdue_timer = None
         self._connection_over.clear()
+        self.client_id = None
         timeout = response.timeout_ms / 1000
         password = response.password or _NO_PASSWORD
         if self.session is not None and self.session.id != response.session_id:
@@ -442,7 +459,7 @@ class SessionKeeper:
         connection.establish(timeout)
         if self._heartbeat is not None:
             self._heartbeat.connection_changed()
-        for entry in self._credentials:
+        for entry in self.credentials:
             self._send_credential(connection, entry)
         for code, body in self.watches.restore(self._zxid):
             connection.send_aside(Xid.SET_WATCHES, code, body, self._watches_restored)

@@ -19,6 +19,7 @@ from weakref import WeakKeyDictionary
 from corral.client import NotSent, SessionExpired
 from corral.client.caller import current_caller
 from corral.client.errors import NoNodeError
+from corral.client.kazoo_hints import with_kazoo_hints
 from corral.recipes.locks.queue_of_claims import blocker_of, strays_of
 from corral.recipes.ownership import Held, count_blocks
 from corral.recipes.retry import shielded
@@ -251,6 +252,7 @@ class QueueAcquisition(Acquisition):
                 await self.client.persist(lambda: self.client.delete(path))
 
 
+@with_kazoo_hints
 class Contender(ABC):
     """Wants to own something. The base class of locks and semaphores."""
 
@@ -259,6 +261,8 @@ class Contender(ABC):
 
     def __init__(self, client: Client, path: str, identifier: str | None, acl: Sequence[Acl]) -> None:
         client.check_path(path)
+        if not isinstance(identifier, str | None):
+            raise TypeError(f"{path}: identifier is a str, not {identifier!r}")
         self.client = client
         self.path = path
         self.identifier: str = identifier if identifier is not None else f"{socket.gethostname()}:{os.getpid()}"

@@ -13,7 +13,8 @@ import socket
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from corral.client import OPEN, Created, NoNodeError, SessionExpired, Stat, TransactionError
+from corral.client import DEFAULT_ACL, Created, NoNodeError, SessionExpired, Stat, TransactionError
+from corral.client.kazoo_hints import with_kazoo_hints
 from corral.recipes.locks.lock import Lock
 from corral.recipes.ownership import OwnershipLostError
 
@@ -48,6 +49,7 @@ class _Entry(NamedTuple):
         return json.dumps(entry).encode()
 
 
+@with_kazoo_hints
 class Lease:
     """Exclusive use of ``path`` for ``duration`` seconds, for the holder called ``identifier``::
 
@@ -64,8 +66,16 @@ class Lease:
     """
 
     def __init__(
-        self, client: Client, path: str, duration: float, identifier: str | None = None, *, acl: Sequence[Acl] = OPEN
+        self,
+        client: Client,
+        path: str,
+        duration: float,
+        identifier: str | None = None,
+        *,
+        acl: Sequence[Acl] = DEFAULT_ACL,
     ) -> None:
+        if isinstance(duration, timedelta):  # type: ignore[unreachable]
+            raise TypeError("duration is in seconds: use Lease(zk, path, duration.total_seconds()).take()")
         if not 0 < duration < math.inf:
             raise ValueError(f"duration={duration!r} is not a positive number of seconds")
         self.client = client
@@ -78,9 +88,17 @@ class Lease:
         self._acl = acl
         self._entry_path = f"{path.rstrip('/')}/lease_holder"
         self._ends_at = -math.inf
+        self._is_tried = False
 
     def __repr__(self) -> str:
         return f"<Lease {self.path} {self.identifier} {self.remaining:.1f} s>"
+
+    def __bool__(self) -> bool:
+        """Raise TypeError before the first :meth:`take`. kazoo's constructor takes the lease, and its users test the
+        object: all of them would do the work at once."""
+        if not self._is_tried:
+            raise TypeError(f"{self.path}: making a Lease does not take it: use `if lease.take():`")
+        return True
 
     @property
     def remaining(self) -> float:
@@ -93,6 +111,7 @@ class Lease:
         Without a connection this waits for one. If the call is cancelled, the lease may have been taken all the same.
         Raises ValueError if the data is not a lease.
         """
+        self._is_tried = True
         while True:
             try:
                 async with self._lock.hold() as held:

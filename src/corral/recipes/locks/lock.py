@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.client.errors import NoNodeError
+from corral.client.kazoo_hints import with_kazoo_hints
 from corral.recipes.locks.acquisition import Contender, QueueAcquisition
 from corral.recipes.locks.queue_of_claims import KAZOO, in_order
 from corral.recipes.sequences import read_czxids
@@ -58,6 +59,7 @@ class QueueContender(Contender):
         return await self._identifiers(self.path, in_order(names, await read_czxids(self.client, self.path, names)))
 
 
+@with_kazoo_hints
 class Lock(QueueContender):
     """An exclusive lock on ``path``::
 
@@ -83,7 +85,7 @@ class Lock(QueueContender):
         path: str,
         identifier: str | None = None,
         *,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         dialect: Dialect = KAZOO,
     ) -> None:
         super().__init__(client, path, identifier, acl, name=dialect.lock, shared=False)

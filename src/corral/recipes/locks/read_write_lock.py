@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
+from corral.client.kazoo_hints import with_kazoo_hints
 from corral.recipes.locks.lock import QueueContender
 from corral.recipes.locks.queue_of_claims import KAZOO, as_shared
 
@@ -16,6 +17,7 @@ if TYPE_CHECKING:
     from corral.recipes.ownership import Held
 
 
+@with_kazoo_hints
 class ReadLock(QueueContender):
     """The reading side of a :class:`ReadWriteLock`. It waits for earlier writers."""
 
@@ -25,12 +27,13 @@ class ReadLock(QueueContender):
         path: str,
         identifier: str | None = None,
         *,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         dialect: Dialect = KAZOO,
     ) -> None:
         super().__init__(client, path, identifier, acl, name=dialect.read, shared=True)
 
 
+@with_kazoo_hints
 class WriteLock(QueueContender):
     """The writing side of a :class:`ReadWriteLock`. It waits for all earlier readers and writers."""
 
@@ -40,7 +43,7 @@ class WriteLock(QueueContender):
         path: str,
         identifier: str | None = None,
         *,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         dialect: Dialect = KAZOO,
     ) -> None:
         super().__init__(client, path, identifier, acl, name=dialect.write, shared=False)
@@ -85,7 +88,7 @@ class ReadWriteLock:
         path: str,
         identifier: str | None = None,
         *,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         dialect: Dialect = KAZOO,
     ) -> None:
         self.read: ReadLock = ReadLock(client, path, identifier, acl=acl, dialect=dialect)

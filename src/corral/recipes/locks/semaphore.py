@@ -10,8 +10,9 @@ from __future__ import annotations
 import uuid
 from typing import TYPE_CHECKING, ClassVar
 
-from corral.client import OPEN, ConnectionLoss, Created, SessionExpired
+from corral.client import DEFAULT_ACL, ConnectionLoss, Created, SessionExpired
 from corral.client.errors import BadVersionError, NodeExistsError, NoNodeError, TransactionError
+from corral.client.kazoo_hints import with_kazoo_hints
 from corral.recipes.locks.acquisition import Acquisition, Contender, QueueAcquisition
 from corral.recipes.locks.queue_of_claims import KAZOO
 from corral.recipes.ownership import Held
@@ -115,6 +116,7 @@ class PermitAcquisition(Acquisition):
         return None
 
 
+@with_kazoo_hints
 class Semaphore(Contender):
     """At most ``permits`` owners of ``path`` at a time::
 
@@ -145,12 +147,12 @@ class Semaphore(Contender):
         permits: int,
         identifier: str | None = None,
         *,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         dialect: Dialect = KAZOO,
     ) -> None:
-        super().__init__(client, path, identifier, acl)
         if not isinstance(permits, int):
-            raise TypeError(f"permits={permits!r} is not a whole number")
+            raise TypeError(f"permits={permits!r} is not a whole number: use Semaphore(zk, path, permits, identifier)")
+        super().__init__(client, path, identifier, acl)
         if permits < 1:
             raise ValueError(f"permits={permits!r} is not positive")
         self.permits = permits

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from corral.client import ClientClosedError, ConnectionLoss, Created, KeeperError, SessionExpired
 from corral.client.errors import NodeExistsError, NoNodeError, NotReadOnlyError, TransactionError
+from corral.client.kazoo_hints import with_kazoo_hints
 from corral.recipes.ownership import Held, OwnershipLostError
 from corral.recipes.queues.queue import DEFAULT_PRIORITY, BaseQueue, priority_prefix
 from corral.recipes.receipts import ignore_outcome
@@ -95,6 +96,7 @@ class ClaimedItem(Held):
         raise OwnershipLostError(f"{self.path} was lost before the item was acknowledged")
 
 
+@with_kazoo_hints
 class LockingQueue(BaseQueue[ClaimedItem]):
     """Delivers each item until it has been processed::
 
@@ -125,13 +127,19 @@ class LockingQueue(BaseQueue[ClaimedItem]):
         """Add all items or none, with the same priority. All must fit into one request. Raises as :meth:`put`."""
         await self._put(items, priority_prefix(priority))
 
-    async def take(self) -> ClaimedItem:
-        """Claim the next item that no taker processes. Waits for one.
+    async def take(self, *, timeout: float | None = None) -> ClaimedItem:
+        """Claim the next item that no taker processes. Waits for one; raises TimeoutError after ``timeout`` seconds.
 
         Continues after lost connections and sessions. A cancelled call leaves no claim behind; without a connection it
         waits for one until the session ends.
         """
-        return await self._wait_for(self.take_now)
+        if timeout is not None and not timeout > 0:
+            raise ValueError(f"timeout={timeout!r} is not positive; use take_now() to return at once")
+        try:
+            async with asyncio.timeout(timeout):
+                return await self._wait_for(self.take_now)
+        except TimeoutError:
+            raise TimeoutError(f"{self.path}: no item within {timeout} s") from None
 
     async def take_now(self) -> ClaimedItem | None:
         """Claim the next item without waiting; None if the client's server knows of none."""

@@ -10,6 +10,7 @@ The znodes below the queue's path (kazoo's Queue can use the same ``entries``)::
 from __future__ import annotations
 
 import asyncio
+import warnings
 from abc import abstractmethod
 from contextlib import asynccontextmanager, suppress
 from random import Random
@@ -17,6 +18,7 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from corral.client import ClientClosedError, KeeperError, Znode
 from corral.client.errors import BadVersionError, NoNodeError, RequestTooLargeError, TransactionError
+from corral.client.kazoo_hints import with_kazoo_hints
 from corral.client.lifetimes import Closable
 from corral.recipes.queues.queue_window import PREFIX, Entries
 from corral.recipes.queues.waiting_line import WaitingLine
@@ -40,6 +42,7 @@ _OPERATION_BYTES: Final = 128
 """The bytes that an item needs in a request besides its path and its data, rounded up."""
 
 
+@with_kazoo_hints
 class BaseQueue(Closable, Generic[_T]):
     """The base class of all queues: putting, and waiting for an item. ``_T`` is what taking returns."""
 
@@ -59,6 +62,11 @@ class BaseQueue(Closable, Generic[_T]):
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.path}>"
+
+    def __bool__(self) -> bool:
+        """Return True, with a warning: an empty queue of kazoo is false."""
+        warnings.warn(f"{self.path}: a queue is true even if it is empty; use size()", RuntimeWarning, stacklevel=2)
+        return True
 
     async def close(self) -> None:
         """Remove this object's watches and receipts. The queue and its items stay. Without this call, they end with the
@@ -268,6 +276,7 @@ class TakingQueue(BaseQueue[list[tuple[str, Znode]]]):
             await self._receipts.commit(fill)
 
 
+@with_kazoo_hints
 class Queue(TakingQueue):
     """A queue, first in, first out::
 
@@ -299,6 +308,7 @@ class Queue(TakingQueue):
         await self._put(items, priority_prefix(DEFAULT_PRIORITY))
 
 
+@with_kazoo_hints
 class PriorityQueue(TakingQueue):
     """A queue in which the smallest priority comes first, and then the item that was added first.
 

@@ -9,7 +9,7 @@ from contextlib import suppress
 from random import Random
 from typing import TYPE_CHECKING
 
-from corral.client import OPEN, ClientClosedError
+from corral.client import DEFAULT_ACL, ClientClosedError
 from corral.client.errors import NodeExistsError, NoNodeError
 from corral.client.streams import Publisher
 from corral.recipes.ownership import OwnershipLostError
@@ -53,7 +53,7 @@ class ColdStandby:
         commit_interval: float = COMMIT_INTERVAL_S,
         retry_after: float = 5.0,
         on_failure: Callable[[str, Exception], object] | None = None,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         random: Random | None = None,
     ) -> None:
         """Prepare it; nothing is sent yet.

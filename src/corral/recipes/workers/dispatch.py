@@ -15,7 +15,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, Final, NamedTuple
 from uuid import uuid4
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.client.errors import (
     ClientClosedError,
     NodeExistsError,
@@ -93,7 +93,7 @@ class Console(Startable):
         answers = await sent.results()
     """
 
-    def __init__(self, zk: Client, path: str, *, kept: int = KEPT, acl: Sequence[Acl] = OPEN) -> None:
+    def __init__(self, zk: Client, path: str, *, kept: int = KEPT, acl: Sequence[Acl] = DEFAULT_ACL) -> None:
         """Prepare it; nothing is sent yet.
 
         Args:
@@ -251,7 +251,7 @@ class CommandReceiver(Startable):
         handler: Callable[[Command], Awaitable[bytes | None]],
         *,
         data: bytes = b"",
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
     ) -> None:
         """Prepare it; nothing is sent yet.
 

@@ -7,7 +7,7 @@ import logging
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.client.errors import ClientClosedError, KeeperError
 from corral.client.lifetimes import Startable
 from corral.recipes.codecs import DataclassCodec
@@ -57,7 +57,13 @@ class ProgressReporter(Startable):
     """
 
     def __init__(
-        self, zk: Client, group: str, name: str, *, interval: float = REPORT_INTERVAL_S, acl: Sequence[Acl] = OPEN
+        self,
+        zk: Client,
+        group: str,
+        name: str,
+        *,
+        interval: float = REPORT_INTERVAL_S,
+        acl: Sequence[Acl] = DEFAULT_ACL,
     ) -> None:
         """Prepare it; nothing is sent yet. Only this worker may use ``name``: see :class:`Registration`."""
         if not interval > 0:

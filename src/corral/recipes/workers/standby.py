@@ -7,7 +7,7 @@ from contextlib import suppress
 from enum import Enum
 from typing import TYPE_CHECKING, NamedTuple
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.client.errors import NodeExistsError, NoNodeError
 from corral.client.streams import Publisher
 from corral.recipes.ownership import OwnershipLostError
@@ -38,7 +38,7 @@ class Instance(NamedTuple):
     state: InstanceState
 
 
-async def register_task(zk: Client, task: str, definition: bytes = b"", *, acl: Sequence[Acl] = OPEN) -> bool:
+async def register_task(zk: Client, task: str, definition: bytes = b"", *, acl: Sequence[Acl] = DEFAULT_ACL) -> bool:
     """Create a task unless it exists. Returns whether this call has created it, as far as is known.
 
     Continues after lost connections and sessions. An existing task keeps its definition.
@@ -62,7 +62,7 @@ async def instances(zk: Client, task: str) -> list[Instance]:
 
     Raises ConnectionLoss, SessionExpired, NoAuthError.
     """
-    identifiers = await contender(zk, task, None, OPEN).contenders()
+    identifiers = await contender(zk, task, None, DEFAULT_ACL).contenders()
     return [
         Instance(each, InstanceState.STANDBY if position else InstanceState.RUNNING)
         for position, each in enumerate(identifiers)
@@ -102,7 +102,7 @@ class HotStandby:
         identifier: str | None = None,
         definition: bytes = b"",
         commit_interval: float = COMMIT_INTERVAL_S,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
     ) -> None:
         """Prepare it; nothing is sent yet.
 

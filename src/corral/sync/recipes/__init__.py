@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from corral.client.kazoo_hints import refuse_name
 from corral.lazy import exported, load
 
 if TYPE_CHECKING:
@@ -130,6 +131,8 @@ __all__ = exported(NAMES)  # noqa: PLE0605
 
 
 def __getattr__(name: str) -> Any:
+    if name not in __all__:
+        refuse_name(__name__, name)
     return load(__name__, NAMES, name)
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.recipes.balancing import Balancer as AsyncBalancer
 from corral.recipes.balancing import Policy
 from corral.sync.client import Client
@@ -54,7 +54,7 @@ class Balancer(Twin[AsyncBalancer], of=AsyncBalancer):
         policy: Policy = Policy.LEAST_VISITED,
         *,
         weight: Callable[[Member], float] | None = None,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
     ) -> None:
         """Prepare it; nothing is sent yet.
 

@@ -45,11 +45,13 @@ class Barrier(Twin[AsyncBarrier], of=AsyncBarrier):
         """
         return self._portal.call(self._original.remove)
 
-    def wait(self) -> None:
-        """Return when the barrier does not exist or has been removed, even if there is a new one by then. Continues
-        after lost connections and sessions. A cancelled call leaves nothing behind.
+    def wait(self, timeout: float | None = None) -> bool:
+        """Return True when the barrier does not exist or has been removed, even if there is a new one by then. Returns
+        False after ``timeout`` seconds; with 0, it looks once.
+
+        Continues after lost connections and sessions. A cancelled call leaves nothing behind.
         """
-        self._portal.call(self._original.wait)
+        return self._portal.call(self._original.wait, timeout)
 
 
 class DoubleBarrier(Twin[AsyncDoubleBarrier], of=AsyncDoubleBarrier):

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.recipes.configuration import HISTORY
 from corral.recipes.configuration import Configuration as AsyncConfiguration
 from corral.sync.client import Client
@@ -57,7 +57,7 @@ class Configuration(Startable, Generic[_T], of=AsyncConfiguration):
         default: _T | None = None,
         history: int = HISTORY,
         author: str = "",
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
     ) -> None:
         """Prepare it; nothing is sent yet.
 

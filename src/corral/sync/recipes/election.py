@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypeVar
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.recipes.election import Election as AsyncElection
 from corral.recipes.election import LeaderLatch as AsyncLeaderLatch
 from corral.recipes.locks.queue_of_claims import KAZOO
@@ -50,7 +50,7 @@ class Election(QueueContender, of=AsyncElection):
         path: str,
         identifier: str | None = None,
         *,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         dialect: Dialect = KAZOO,
     ) -> None:
         portal = client._portal
@@ -95,7 +95,7 @@ class LeaderLatch(Startable, of=AsyncLeaderLatch):
         path: str,
         identifier: str | None = None,
         *,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         dialect: Dialect = KAZOO,
     ) -> None:
         portal = client._portal

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.recipes.membership import Members as AsyncMembers
 from corral.recipes.membership import Registration as AsyncRegistration
 from corral.sync.client import Client
@@ -118,7 +118,9 @@ class Registration(Startable, of=AsyncRegistration):
 
     _original: AsyncRegistration
 
-    def __init__(self, zk: Client, group: str, name: str, data: bytes = b"", *, acl: Sequence[Acl] = OPEN) -> None:
+    def __init__(
+        self, zk: Client, group: str, name: str, data: bytes = b"", *, acl: Sequence[Acl] = DEFAULT_ACL
+    ) -> None:
         """Prepare it; nothing is sent yet. A missing group is created with the same ``acl``."""
         portal = zk._portal
         self._stand_for(portal, portal.run(AsyncRegistration, zk._original, group, name, data, acl=acl))

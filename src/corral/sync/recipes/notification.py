@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.recipes.notification import Listener as AsyncListener
 from corral.recipes.notification import notify as async_notify
 from corral.sync.client import Client
@@ -66,7 +66,7 @@ class Listener(Startable, of=AsyncListener):
             return self._portal.next(self._original.__anext__)
 
 
-def notify(zk: Client, path: str, data: bytes = b"", *, acl: Sequence[Acl] = OPEN) -> None:
+def notify(zk: Client, path: str, data: bytes = b"", *, acl: Sequence[Acl] = DEFAULT_ACL) -> None:
     """Send ``data`` to all listeners of ``path``. It replaces the last message. ``acl`` is used when the znode is
     created.
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.recipes.pubsub import KEPT
 from corral.recipes.pubsub import Subscription as AsyncSubscription
 from corral.recipes.pubsub import Topic as AsyncTopic
@@ -45,7 +45,7 @@ class Topic(Twin[AsyncTopic], of=AsyncTopic):
     memory. The service keeps between ``kept`` and 1.1 times as many messages.
     """
 
-    def __init__(self, zk: Client, path: str, *, kept: int = KEPT, acl: Sequence[Acl] = OPEN) -> None:
+    def __init__(self, zk: Client, path: str, *, kept: int = KEPT, acl: Sequence[Acl] = DEFAULT_ACL) -> None:
         """Prepare it; nothing is sent yet. ``acl`` is for all znodes that are created."""
         portal = zk._portal
         self._stand_for(portal, portal.run(AsyncTopic, zk._original, path, kept=kept, acl=acl))

@@ -6,10 +6,9 @@ overtake writes that wait. A failed one is answered AUTHFAILED and ends the conn
 
 from __future__ import annotations
 
-import base64
-import hashlib
 from typing import TYPE_CHECKING, Final
 
+from corral.jute.digest_ids import digest_id
 from corral.jute.errors import ErrorCode
 from corral.jute.primitives import JuteError, decode_text
 from corral.jute.records import AuthPacket
@@ -27,13 +26,6 @@ if TYPE_CHECKING:
 
 
 SUPER: Final = ("super", "")
-
-
-def digest_id(user_and_password: bytes, algorithm: str = "sha1") -> str:
-    """The id of scheme digest for ``user:password``: the user, a colon, the hash of the whole in base64."""
-    user = decode_text(user_and_password.split(b":", 1)[0])
-    hashed = hashlib.new(algorithm, user_and_password).digest()
-    return f"{user}:{base64.b64encode(hashed).decode('ascii')}"
 
 
 X509: Final = Scheme("x509", lambda own, wanted: own == wanted, lambda name: "=" in name)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.recipes.locks.lease import Lease as AsyncLease
 from corral.sync.client import Client
 from corral.sync.twin import Twin
@@ -39,7 +39,13 @@ class Lease(Twin[AsyncLease], of=AsyncLease):
     """
 
     def __init__(
-        self, client: Client, path: str, duration: float, identifier: str | None = None, *, acl: Sequence[Acl] = OPEN
+        self,
+        client: Client,
+        path: str,
+        duration: float,
+        identifier: str | None = None,
+        *,
+        acl: Sequence[Acl] = DEFAULT_ACL,
     ) -> None:
         portal = client._portal
         self._stand_for(portal, portal.run(AsyncLease, client._original, path, duration, identifier, acl=acl))
@@ -64,6 +70,12 @@ class Lease(Twin[AsyncLease], of=AsyncLease):
     def token(self) -> int | None:
         """The fencing token of the last successful :meth:`take`. It is larger than those of all earlier holders."""
         return self._original.token
+
+    def __bool__(self) -> bool:
+        """Raise TypeError before the first :meth:`take`. kazoo's constructor takes the lease, and its users test the
+        object: all of them would do the work at once.
+        """
+        return self._original.__bool__()
 
     @property
     def remaining(self) -> float:

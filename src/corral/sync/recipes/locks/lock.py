@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.recipes.locks.lock import Lock as AsyncLock
 from corral.recipes.locks.lock import QueueContender as AsyncQueueContender
 from corral.recipes.locks.queue_of_claims import KAZOO
@@ -64,7 +64,7 @@ class Lock(QueueContender, of=AsyncLock):
         path: str,
         identifier: str | None = None,
         *,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         dialect: Dialect = KAZOO,
     ) -> None:
         portal = client._portal

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.recipes.locks.queue_of_claims import KAZOO
 from corral.recipes.locks.read_write_lock import ReadLock as AsyncReadLock
 from corral.recipes.locks.read_write_lock import ReadWriteLock as AsyncReadWriteLock
@@ -51,7 +51,7 @@ class ReadWriteLock(Twin[AsyncReadWriteLock], of=AsyncReadWriteLock):
         path: str,
         identifier: str | None = None,
         *,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         dialect: Dialect = KAZOO,
     ) -> None:
         portal = client._portal
@@ -79,7 +79,7 @@ class ReadLock(QueueContender, of=AsyncReadLock):
         path: str,
         identifier: str | None = None,
         *,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         dialect: Dialect = KAZOO,
     ) -> None:
         portal = client._portal
@@ -97,7 +97,7 @@ class WriteLock(QueueContender, of=AsyncWriteLock):
         path: str,
         identifier: str | None = None,
         *,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         dialect: Dialect = KAZOO,
     ) -> None:
         portal = client._portal

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.recipes.locks.queue_of_claims import KAZOO
 from corral.recipes.locks.semaphore import Semaphore as AsyncSemaphore
 from corral.sync.client import Client
@@ -55,7 +55,7 @@ class Semaphore(Contender, of=AsyncSemaphore):
         permits: int,
         identifier: str | None = None,
         *,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         dialect: Dialect = KAZOO,
     ) -> None:
         portal = client._portal

@@ -89,6 +89,10 @@ class LockingQueue(Closable, of=AsyncLockingQueue):
     def path(self) -> str:
         return self._original.path
 
+    def __bool__(self) -> bool:
+        """Return True, with a warning: an empty queue of kazoo is false."""
+        return self._original.__bool__()
+
     def close(self) -> None:
         """Remove this object's watches and receipts. The queue and its items stay. Without this call, they end with the
         session.
@@ -109,13 +113,13 @@ class LockingQueue(Closable, of=AsyncLockingQueue):
         """Add all items or none, with the same priority. All must fit into one request. Raises as :meth:`put`."""
         self._portal.call(self._original.put_many, items, priority)
 
-    def take(self) -> ClaimedItem:
-        """Claim the next item that no taker processes. Waits for one.
+    def take(self, *, timeout: float | None = None) -> ClaimedItem:
+        """Claim the next item that no taker processes. Waits for one; raises TimeoutError after ``timeout`` seconds.
 
         Continues after lost connections and sessions. A cancelled call leaves no claim behind; without a connection it
         waits for one until the session ends.
         """
-        return ClaimedItem._of(self._portal, self._portal.acquire(self._original.take))
+        return ClaimedItem._of(self._portal, self._portal.acquire(self._original.take, timeout=timeout))
 
     def take_now(self) -> ClaimedItem | None:
         """Claim the next item without waiting; None if the client's server knows of none."""

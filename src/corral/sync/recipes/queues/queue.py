@@ -35,6 +35,10 @@ class TakingQueue(Closable, of=AsyncTakingQueue):
     def path(self) -> str:
         return self._original.path
 
+    def __bool__(self) -> bool:
+        """Return True, with a warning: an empty queue of kazoo is false."""
+        return self._original.__bool__()
+
     def close(self) -> None:
         """Remove this object's watches and receipts. The queue and its items stay. Without this call, they end with the
         session.

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.recipes.workers.cold_standby import ColdStandby as AsyncColdStandby
 from corral.recipes.workers.execution import COMMIT_INTERVAL_S
 from corral.sync.client import Client
@@ -52,7 +52,7 @@ class ColdStandby(Twin[AsyncColdStandby], of=AsyncColdStandby):
         commit_interval: float = COMMIT_INTERVAL_S,
         retry_after: float = 5.0,
         on_failure: Callable[[str, Exception], object] | None = None,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
         random: Random | None = None,
     ) -> None:
         """Prepare it; nothing is sent yet.

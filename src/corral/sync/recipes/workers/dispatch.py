@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.recipes.workers.dispatch import KEPT
 from corral.recipes.workers.dispatch import CommandReceiver as AsyncCommandReceiver
 from corral.recipes.workers.dispatch import Console as AsyncConsole
@@ -94,7 +94,7 @@ class CommandReceiver(Startable, of=AsyncCommandReceiver):
         handler: Callable[[Command], bytes | None],
         *,
         data: bytes = b"",
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
     ) -> None:
         """Prepare it; nothing is sent yet.
 
@@ -143,7 +143,7 @@ class Console(Startable, of=AsyncConsole):
 
     _original: AsyncConsole
 
-    def __init__(self, zk: Client, path: str, *, kept: int = KEPT, acl: Sequence[Acl] = OPEN) -> None:
+    def __init__(self, zk: Client, path: str, *, kept: int = KEPT, acl: Sequence[Acl] = DEFAULT_ACL) -> None:
         """Prepare it; nothing is sent yet.
 
         Args:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.recipes.workers.progress import REPORT_INTERVAL_S
 from corral.recipes.workers.progress import ProgressBoard as AsyncProgressBoard
 from corral.recipes.workers.progress import ProgressReporter as AsyncProgressReporter
@@ -92,7 +92,13 @@ class ProgressReporter(Startable, of=AsyncProgressReporter):
     _original: AsyncProgressReporter
 
     def __init__(
-        self, zk: Client, group: str, name: str, *, interval: float = REPORT_INTERVAL_S, acl: Sequence[Acl] = OPEN
+        self,
+        zk: Client,
+        group: str,
+        name: str,
+        *,
+        interval: float = REPORT_INTERVAL_S,
+        acl: Sequence[Acl] = DEFAULT_ACL,
     ) -> None:
         """Prepare it; nothing is sent yet. Only this worker may use ``name``: see :class:`Registration`."""
         portal = zk._portal

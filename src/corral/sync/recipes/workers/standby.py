@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from corral.client import OPEN
+from corral.client import DEFAULT_ACL
 from corral.recipes.workers.execution import COMMIT_INTERVAL_S
 from corral.recipes.workers.standby import HotStandby as AsyncHotStandby
 from corral.recipes.workers.standby import instances as async_instances
@@ -64,7 +64,7 @@ class HotStandby(Twin[AsyncHotStandby], of=AsyncHotStandby):
         identifier: str | None = None,
         definition: bytes = b"",
         commit_interval: float = COMMIT_INTERVAL_S,
-        acl: Sequence[Acl] = OPEN,
+        acl: Sequence[Acl] = DEFAULT_ACL,
     ) -> None:
         """Prepare it; nothing is sent yet.
 
@@ -132,7 +132,7 @@ def instances(zk: Client, task: str) -> list[Instance]:
     return zk._portal.call(async_instances, zk._original, task)
 
 
-def register_task(zk: Client, task: str, definition: bytes = b"", *, acl: Sequence[Acl] = OPEN) -> bool:
+def register_task(zk: Client, task: str, definition: bytes = b"", *, acl: Sequence[Acl] = DEFAULT_ACL) -> bool:
     """Create a task unless it exists. Returns whether this call has created it, as far as is known.
 
     Continues after lost connections and sessions. An existing task keeps its definition.

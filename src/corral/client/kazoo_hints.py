@@ -99,7 +99,7 @@ def _explained(function: _Function, spelling: str) -> _Function:
                 error.args = (f"{error}. Instead of kazoo's arguments, use {spelling}",)
             raise
 
-    call.__kwdefaults__ = function.__kwdefaults__
+    call.__kwdefaults__ = function.__kwdefaults__  # type: ignore[attr-defined]
 
     @wraps(function)
     async def call_and_wait(*args: Any, **kwargs: Any) -> Any:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar, cast,
 
 from corral.client.errors import ClientClosedError
 from corral.client.os_threads import OsThread, allocate_lock, get_ident
+from corral.client.states import State
 from corral.sync.calls import CLOSED, Answer, LoopCall, ThreadedClient
 from corral.sync.loop_thread import LoopThread
 from corral.sync.threads import Callback, Carried, ProgramThreads, Scope, body, current_scope
@@ -359,6 +360,9 @@ class Portal:
 
     def renewed(self) -> Portal:
         """This portal; or one with a new client, if this one is closed or belongs to the parent process."""
+        if self.client.state is State.CLOSED and self._life.refusal is None:
+            # Another thread has not finished closing it yet.
+            self.close()
         with self._changing:
             if self._life.refusal is None or not isinstance(self.client, ThreadedClient):
                 return self

@@ -30,6 +30,13 @@ def test_a_closed_client_starts_again(zookeeper_shared: str) -> None:
     assert [states.get_nowait() for _ in range(states.qsize())] == [State.CONNECTED, State.CLOSED, State.CONNECTED]
 
 
+def test_a_client_starts_again_as_soon_as_its_state_is_closed(zookeeper_shared: str) -> None:
+    with corral.sync.connect(str(zookeeper_shared)) as zk:
+        # The first half of a close() in another thread.
+        zk._portal.call(zk._original.close)
+        assert zk.start().exists("/") is not None
+
+
 def test_a_refused_credential_is_refused_at_each_start(zookeeper_shared: str) -> None:
     zk = corral.sync.connect(str(zookeeper_shared), auth_data=[("unknown", "x")])
     for _ in range(2):

@@ -30,7 +30,8 @@ async def quorum_health(quorum: QuorumClient, node: NodeSettings) -> QuorumHealt
     view, own = await asyncio.gather(quorum_view(quorum), quorum.dialer.statuses(own_addresses))
     is_up = any(status.leader_id is not None for status in own) if node.is_controller else None
     content = Content.of(own[0].content) if own else None
-    return QuorumHealth(None if view is None else view.leader, view, is_up, content)
+    mismatches = own[0].digest_mismatches if own else None
+    return QuorumHealth(None if view is None else view.leader, view, is_up, content, mismatches)
 
 
 async def node_obstacles(quorum: QuorumClient, node_id: int) -> list[Obstacle]:

@@ -212,6 +212,7 @@ class Member:
             has_cluster_acls=any(admission.has_cluster_acls() for admission in self._admissions),
             last_zxid=peer.history.last_zxid,
             content=peer.report().content,
+            digest_mismatches=peer.history.database.stats.counters["digest_mismatches_count"],
             learners={learner.sid: learner.acknowledged for learner in learners if learner.is_synced},
         )
 

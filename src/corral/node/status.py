@@ -36,6 +36,8 @@ class MemberStatus(NamedTuple):
     """Whether it has started with metadata to import, so that empty voters must not begin the cluster."""
     content: str | None = None
     """What comparing its tree with those of the other controllers has shown; a value of ``Content``."""
+    digest_mismatches: int | None = None
+    """How often its tree has not matched a digest since its start."""
 
     def quorum_state(self) -> QuorumState:
         """Call it only on the status of the leader."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from corral.system.metrics.exposition import GAUGE, Metric, Sample
+from corral.system.metrics.exposition import COUNTER, GAUGE, Metric, Sample
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping
@@ -112,13 +112,15 @@ class QuorumHealth(NamedTuple):
     """Whether its own member leads or follows; None for a node that is only a broker."""
     content: Content | None = None
     """That of its own member."""
+    digest_mismatches: int | None = None
+    """Of a node's controller, which has no metrics of its own."""
 
     def __str__(self) -> str:
         return NO_LEADER if self.leader is None else str(self.view or f"Quorum: voter {self.leader} leads")
 
     def metrics(self) -> Iterator[Metric]:
         """An unknown value has no sample."""
-        leader, view, is_up, content = self
+        leader, view, is_up, content, mismatches = self
         voters = () if view is None else view.voters
         lags = [Sample(voter.lag, {"voter": str(voter.id)}) for voter in voters if voter.lag is not None]
         states = [Sample(voter.is_in_sync, {"voter": str(voter.id)}) for voter in voters]
@@ -135,3 +137,5 @@ class QuorumHealth(NamedTuple):
             ("voter_lag", lags, "Transactions that a connected voter has yet to acknowledge."),
         ):
             yield Metric(f"corral_quorum_{name}", GAUGE, samples, text)
+        if mismatches is not None:
+            yield Metric("digest_mismatches_count", COUNTER, [Sample(mismatches)], "digest_mismatches_count")

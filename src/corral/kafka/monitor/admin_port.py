@@ -13,6 +13,7 @@ from corral.kafka.monitor.broker_metrics import broker_metrics, broker_state, st
 from corral.kafka.monitor.cluster_metrics import cluster_metrics
 from corral.kafka.monitor.health import Readiness, stop_obstacles
 from corral.kafka.monitor.stall_metrics import stall_metrics
+from corral.system.http.bearer_token import TokenFile
 from corral.system.http.guard import HostPolicy
 from corral.system.http.probes import probe_response, stop_response
 from corral.system.http.server import HttpRequest, HttpResponse, HttpServer
@@ -48,6 +49,7 @@ class AdminPort:
         self._server = HttpServer(self.respond, policy=HostPolicy(settings.admin_server_hosts, "admin.server.hosts"))
         self._loop_watch = LoopWatch(self._waited_s)
         self._readiness = Readiness()
+        self._token = TokenFile(settings.admin_server_metrics_token_file)
         self._has_warned = False
         self.problems: Callable[[], Awaitable[list[str]]] = self.broker_problems
         """Why ``/readyz`` fails. A node with a controller replaces it."""
@@ -109,17 +111,18 @@ class AdminPort:
                 found += await asyncio.to_thread(lambda: list(storage_metrics(broker)))
         return found
 
-    async def _public_metrics(self) -> list[Metric]:
-        """The metrics without the names that an anonymous Kafka client could not list."""
+    async def _metrics_for(self, request: HttpRequest) -> list[Metric]:
+        """The metrics. Without the token, they lack the names that an anonymous Kafka client could not list."""
         metrics = await self.metrics()
         broker = self._broker()
-        if self._shows_names():
+        if self._shows_names() or self._token.is_sent_by(request):
             return metrics
         if broker is not None and not self._has_warned:
             self._has_warned = True
             log.warning(
                 "/metrics leaves out topics and groups, because this broker does not show them to anonymous clients;"
-                " admin.server.metrics.show.names=true includes them"
+                " admin.server.metrics.show.names=true includes them, and so does the token of"
+                " admin.server.metrics.token.file"
             )
         return [metric._replace(samples=takewhile(_is_nameless, metric.samples)) for metric in metrics]
 
@@ -129,7 +132,7 @@ class AdminPort:
             return HttpResponse(b"", status=HTTPStatus.METHOD_NOT_ALLOWED, headers={"allow": "GET, HEAD"})
         path = request.path.rstrip("/")
         if path == "/metrics":
-            return HttpResponse(await Turn().run(render_in_steps(await self._public_metrics())), CONTENT_TYPE)
+            return HttpResponse(await Turn().run(render_in_steps(await self._metrics_for(request))), CONTENT_TYPE)
         if path == "/livez":
             # An answer shows that the event loop turns. A restart would cure nothing else.
             return HttpResponse(b"ok\n")

@@ -60,6 +60,8 @@ def test_a_server_that_requires_sasl(tmp_path):
     module = "org.apache.zookeeper.server.auth.DigestLoginModule"
     jaas.write_text(f'Server {{ {module} required user_ada="a-secret" user_root="r-secret"; }};')
     given = {"java.security.auth.login.config": str(jaas), "sessionRequireClientSASLAuth": "true", "superUser": "root"}
+    (tmp_path / "token").write_text("t-secret")
+    given["admin.metricsTokenFile"] = str(tmp_path / "token")
 
     async def main():
         async with running(tmp_path, given | {"4lw.commands.whitelist": "mntr"}) as server:
@@ -75,6 +77,9 @@ def test_a_server_that_requires_sasl(tmp_path):
                 await zk.create("/payroll")
             assert b"payroll" not in (await ask(server, "/metrics")).body
             assert b"payroll" in (await ask(server, "/metrics", "sasl ada:a-secret")).body
+            assert b"payroll" in (await ask(server, "/metrics", "Bearer t-secret")).body
+            assert b"payroll" not in (await ask(server, "/metrics", "Bearer wrong")).successful_body()
+            assert await allowed(server, "Bearer t-secret") <= words
             # A console beside the server, without users.
             caller = anonymous_caller(server.config, "127.0.0.1")
             for name in ("history", "dump", "identities", "end_session"):
@@ -173,13 +178,25 @@ def test_metrics_of_a_broker_with_an_authorizer(tmp_path, shows_names):
         "super_users": "User:ANONYMOUS",
         "admin_server_port": 0,
         "admin_server_metrics_show_names": str(shows_names).lower(),
+        "admin_server_metrics_token_file": str(token := tmp_path / "token"),
     }
+
+    async def has_names(port, sent):
+        url, headers = f"http://127.0.0.1:{port}/metrics", {"Authorization": f"Bearer {sent}"}
+        response = await asyncio.to_thread(fetch, url, None, headers, timeout_s=60, max_bytes=1 << 24)
+        return b"payroll" in response.successful_body()
 
     async def main():
         async with running_broker(tmp_path, **given) as services, await KafkaConnection.open(services) as connection:
             await connection.create_topic("payroll")
             await connection.produce("payroll", b"1")
-            return await get(services.admin_port.port, "/metrics")
+            port = services.admin_port.port
+            assert await has_names(port, "") == shows_names
+            for content, sent, is_right in ((b"\n", "", False), (b"a\n", "a", True), (b"\xef\xbb\xbfb\r\n", "b", True)):
+                token.write_bytes(content)
+                assert await has_names(port, sent) == (shows_names or is_right)
+            assert await has_names(port, "a") == shows_names
+            return await get(port, "/metrics")
 
     status, text = asyncio.run(main())
     assert (status, "payroll" in text) == (200, shows_names)

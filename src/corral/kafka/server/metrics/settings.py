@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from pathlib import Path
 
 from corral.system.settings.declarations import admit, setting
-from corral.system.settings.values import Names, Switch, Text, Whole
+from corral.system.settings.values import File, Names, Switch, Text, Whole
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,3 +24,5 @@ class AdminSettings:
     """Further host names under which clients reach the port."""
     admin_server_metrics_show_names: bool = setting("admin.server.metrics.show.names", Switch(), default=False)
     """Metrics name topics and groups even though an anonymous Kafka client could not list them."""
+    admin_server_metrics_token_file: Path | None = setting("admin.server.metrics.token.file", File(), None)  # noqa: RUF009 - a declaration
+    """A scrape that sends the content of this file as its bearer token gets the names of topics and groups."""

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.jute.paths import ROOT
 from corral.system import timeouts
+from corral.system.http.bearer_token import TokenFile
 from corral.system.http.bodies import BODY_BYTES_MAX
 from corral.system.http.guard import PROBE_PATHS, HostPolicy, is_cross_site
 from corral.system.http.probes import probe_response, stop_response
@@ -46,6 +47,7 @@ class AdminPorts:
         self._servers: list[HttpServer] = []
         self._loop_watch = LoopWatch()
         self._transfers = Transfers(config, subject)
+        self._token = TokenFile(config.admin.metrics_token_file)
         self._is_secured = config.admin.force_https or config.admin.port_unification
 
     async def start(self, machine: Machine) -> None:
@@ -192,7 +194,7 @@ class AdminPorts:
     def _shows_names(self, request: HttpRequest) -> bool:
         """Whether metrics may be labelled with the names of top-level znodes."""
         words = self._subject.words()
-        if self._config.admin.metrics_show_names or not words.is_serving:
+        if self._config.admin.metrics_show_names or not words.is_serving or self._token.is_sent_by(request):
             return True
         try:
             return self._identify(request).can_find(words.server, ROOT)

@@ -23,6 +23,7 @@ from corral.system.settings.values import (
     LONG_MAX,
     Algorithm,
     Directory,
+    File,
     Fraction,
     Host,
     Interval,
@@ -448,6 +449,8 @@ class AdminConfig:
     """Further host names under which clients reach the admin port and the port for metrics."""
     metrics_show_names: bool = setting("admin.metricsShowNames", Switch(), default=False)
     """Metrics have the names of top-level znodes even for a caller who may not list them."""
+    metrics_token_file: Path | None = declare("admin.metricsTokenFile", File(), None, Source.PROPERTY)  # noqa: RUF009 - a declaration
+    """A scrape that sends the content of this file as its bearer token gets the names of top-level znodes."""
     metrics_provider: str | None = setting("metricsProvider.className", Text("the name of a class"), None, Source.FILE)
     """Apache's provider for Prometheus opens the port for metrics; others have no effect."""
     metrics_http_host: str | None = setting("metricsProvider.httpHost", Host(), None, Source.FILE)

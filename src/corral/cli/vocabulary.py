@@ -143,6 +143,22 @@ def apply_vocabulary(command: click.Command, words: tuple[str, ...]) -> None:
     if isinstance(command, click.Group):
         for name, subcommand in command.commands.items():
             apply_vocabulary(subcommand, (*words, name))
+    else:
+        _use_container_defaults(command, words)
+
+
+def _use_container_defaults(command: click.Command, words: tuple[str, ...]) -> None:
+    parse_args = command.parse_args
+
+    def with_defaults(context: click.Context, arguments: list[str]) -> list[str]:
+        if "CORRAL_DEFAULTS" in os.environ:
+            # Imported here because commands outside containers start sooner without it.
+            from corral.cli.container_defaults import complete_arguments
+
+            arguments = complete_arguments(context, words, arguments)
+        return parse_args(context, arguments)
+
+    vars(command)["parse_args"] = with_defaults
 
 
 def _apply_term(term: Term, option: click.Option, command: click.Command) -> None:

@@ -75,8 +75,8 @@ _ZOO_GUARDED: Final = re.compile(
 """Parts of the names of variables about security, members or data."""
 
 
-def write_configuration(environment: Mapping[str, str]) -> Path:
-    """The zoo.cfg of the user if there is one, else a new one. Also writes the number of the server."""
+def write_configuration(environment: Mapping[str, str], path: Path | None = None) -> Path:
+    """The zoo.cfg of the user if there is one, else a new one, at ``path`` if given. Also writes myid."""
     environment = _in_official_names(environment)
     data = Path(environment.get("ZOO_DATA_DIR") or choose_directory(SERVER_DATA, "ZOO_DATA_DIR"))
     check_writable(data)
@@ -91,7 +91,7 @@ def write_configuration(environment: Mapping[str, str]) -> Path:
             log.warning("%s has no effect, because %s exists", name, given)
         return given
     # The data directory can always be written to, the root of a container often not.
-    path = data / "zoo.cfg"
+    path = path or data / "zoo.cfg"
     # ZOO_CFG_EXTRA may have passwords, and an earlier start may have left a file that others can read.
     path.unlink(missing_ok=True)
     path.touch(mode=0o600)

@@ -24,6 +24,9 @@ UNSAFE = {"/safe-to-stop?lenient": "no quorum"}
         (5, [], {}, None, 0),
         (5, [], UNSAFE, "no quorum", LIMIT_S),
         (5, [], UNSAFE | {"/readyz": "starting"}, "no quorum", stopping.UNREADY_S),
+        (5, [], UNSAFE | {"/readyz": "hangs", "/livez": "hangs"}, "no quorum", stopping.HUNG_S),
+        (5, [], UNSAFE | {"idle": "3"}, "no quorum", LIMIT_S),
+        (5, ["k-4"], UNSAFE | {"idle": "0,1,2,3,4"}, None, 0),
         (5, ["k-4"], {}, "k-4 stops first", LIMIT_S),
         (5, ["k-4"], {"/livez": "its machine is lost"}, None, 0),
         (3, [], {}, "cannot drain from 3", LIMIT_S),
@@ -41,7 +44,8 @@ def test_the_wait_before_a_stop(monkeypatch, replicas, earlier, failing, obstacl
     monkeypatch.setattr(stopping, "probe", lambda _, path: failing.get(path))
     monkeypatch.setattr(stopping, "_is_unknown_name", lambda name: name == "pods" and "dns" in failing)
     api = mock.Mock(KubernetesApi)
-    first = replicas if isinstance(replicas, Exception) else StatefulSet(replicas, True, "")
+    annotations = {"corral/idle": failing.get("idle", "")}
+    first = replicas if isinstance(replicas, Exception) else StatefulSet(replicas, True, "", 0, annotations)
     api.stateful_set.side_effect = chain([first], repeat(PermissionError if "token" in failing else first))
     api.is_namespace_terminating.return_value = "namespace" in failing
     api.terminating_pods.return_value = [Pod(name, "::1") for name in (*earlier, "k-3", "k-0")]

@@ -1,14 +1,22 @@
 # The manual is docs/operations/helm.md. An unknown key is refused. So is a change of a value marked "fixed".
 
-# The names of all objects begin with this. Default: the name of the release.
+# For a parent chart's `condition`.
+enabled: true
+# The names of all objects begin with this. Default: the name of the release, and nameOverride after a hyphen.
 fullnameOverride: ""
+nameOverride: ""
+# For all objects and pods.
+commonLabels: {}
+commonAnnotations: {}
 clusterDomain: cluster.local # fixed
 
 image:
-  # Build it from deploy/container/Dockerfile.
+  # Build it from deploy/container/Dockerfile, from the same commit as the chart.
+  registry: ""
   repository: corral
-  # Default: the chart's appVersion.
+  # Default: the chart's appVersion. Quote a tag such as 1.10, which YAML reads as 1.1.
   tag: ""
+  digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
@@ -16,6 +24,8 @@ tls:
   enabled: true # fixed
   # A Secret with tls.crt, tls.key and ca.crt. Default: the chart makes a CA and a certificate for ten years.
   existingSecret: ""
+  # A Secret with the tls.crt and tls.key of your own CA, with which the chart then signs its certificates.
+  caSecret: ""
 
 # SCRAM and ACLs for Kafka, SASL for the ensemble, and logins for the console and the registry.
 auth:
@@ -34,6 +44,8 @@ antiAffinity: preferred
 
 # For how long a deleted pod keeps serving while its stop would cost a quorum or min.insync.replicas.
 safeStopSeconds: 86400
+# How long its server then has to hand over its leadership and close its logs, before it is killed.
+stopSeconds: 300
 # A new pod is not ready before this time, so the next one stays until clients' DNS caches have the new address.
 readyDelaySeconds: 30
 
@@ -45,6 +57,8 @@ kafka:
   voters: 3 # fixed
   # Keys of server.properties.
   config: {}
+  # The numbers of the pods that run no server, for repairs with `kubectl exec`.
+  idle: []
   balance:
     # After an upgrade that adds brokers, move replicas to them.
     enabled: true
@@ -74,13 +88,33 @@ kafka:
   resources:
     requests: {cpu: 500m, memory: 512Mi}
     limits: {memory: 2Gi}
-  # Each component also takes nodeSelector, tolerations, priorityClassName, podLabels, podAnnotations, env, volumes
-  # and volumeMounts, in the forms of Kubernetes.
+  # Each component also takes these, in the forms of Kubernetes: podLabels, podAnnotations, nodeSelector, tolerations,
+  # affinity, topologySpreadConstraints, priorityClassName, schedulerName, runtimeClassName, dnsPolicy, dnsConfig,
+  # hostAliases, podSecurityContext, securityContext, env, envFrom, volumes, volumeMounts and initContainers.
+  # All but jobs take sidecars. Those with a Service for clients take service.annotations and service.labels.
+
+# By name, the `spec` of Strimzi's KafkaTopic and KafkaUser. Each upgrade runs `corral apply` for them.
+topics: {}
+  # orders: {partitions: 12, replicas: 3, config: {retention.ms: 604800000}}
+users: {}
+  # shop:
+  #   authentication:
+  #     type: scram-sha-512
+  #     password: {valueFrom: {secretKeyRef: {name: shop-login, key: password}}}
+  #   authorization: {type: simple, acls: [{resource: {type: topic, name: orders}, operations: [Read, Write]}]}
+apply:
+  # What is removed if it is not declared: settings, acls, quotas, topics, users, or all.
+  prune: []
+  # Patterns of the names that are never pruned.
+  keep: []
+  # Allow changes that delete records, replicas or users.
+  allowDataLoss: false
 
 controller:
   # Run Kafka's controllers in their own pods, with ids from 1000.
   dedicated: false # fixed
   config: {}
+  idle: []
   storage: {size: 10Gi, className: ""} # fixed
   resources:
     requests: {cpu: 250m, memory: 256Mi}
@@ -94,6 +128,7 @@ ensemble:
   voters: 3 # fixed
   # Keys of zoo.cfg.
   config: {}
+  idle: []
   storage: {size: 10Gi, className: ""} # fixed
   resources:
     requests: {cpu: 250m, memory: 256Mi}
@@ -122,7 +157,7 @@ registry:
     requests: {cpu: 100m, memory: 128Mi}
     limits: {memory: 512Mi}
 
-# The Jobs that drain and balance brokers.
+# The Jobs before and after an upgrade.
 jobs:
   resources:
     requests: {cpu: 100m, memory: 128Mi}
@@ -141,7 +176,9 @@ monitoring:
   manualUrl: docs
   # A ConfigMap for Grafana's dashboard sidecar.
   dashboard: false
-  # Name topics, groups and top-level znodes in /metrics, which needs no login. Without auth.enabled they are shown anyway.
+  # A Secret whose key "token" gets a scrape the names of topics, groups and top-level znodes. Default: a random one.
+  tokenSecret: ""
+  # Show these names without the token, too. Without auth.enabled they are shown anyway.
   showNames: false
 
 serviceAccount:

@@ -32,7 +32,11 @@ from tests.support.paths import REPOSITORY
 from tests.support.quorum.members import Members
 from tests.support.waiting import LIMIT_S
 
-DASHBOARD = json.loads((REPOSITORY / "deploy/grafana/corral.json").read_text())
+DASHBOARDS = {
+    job: json.loads((REPOSITORY / f"deploy/grafana/{name}.json").read_text())
+    for job, name in (("corral", "corral"), ("corral_(zookeeper|members)", "ensemble"))
+}
+"""By the jobs that each is for."""
 RULES = (REPOSITORY / "deploy/prometheus/alerts.yaml").read_text()
 ALERTS = set(re.findall(r"alert: Corral(\w+)", RULES))
 IDS = (1, 2, 3)
@@ -177,6 +181,15 @@ async def test_each_panel_has_data_and_each_alert_fires_for_its_fault(tmp_path):
     assert prometheus.fired == ALERTS
 
 
+def _queries():
+    """Those of the dashboards, each with its jobs. The first one of each lists the jobs that a user can choose."""
+    for job, dashboard in DASHBOARDS.items():
+        metric = re.match(r"label_values\((\w+), job", dashboard["templating"]["list"][1]["query"]["query"])[1]
+        yield job, f'{metric}{{job=~"{job}"}} unless on () {metric}{{job!~"{job}"}}'
+        for target in (target for panel in dashboard["panels"] for target in panel.get("targets", ())):
+            yield job, target["expr"].replace("$instance", ".*").replace("$job", job).replace("$__rate_interval", "1m")
+
+
 async def _healthy_traffic(prometheus, clients, zookeeper):
     await clients.create("orders", list(IDS), {"min.insync.replicas": "3"})
     await prometheus.until("serving == 1")
@@ -187,9 +200,9 @@ async def _healthy_traffic(prometheus, clients, zookeeper):
             await clients.commit("orders", await clients.produce("orders"))
             await client.set("/shop", (await client.get("/shop")).data + b"x")
 
-        for target in (target for panel in DASHBOARD["panels"] for target in panel.get("targets", ())):
-            expression = re.sub(r"\$(instance|job)", ".*", target["expr"]).replace("$__rate_interval", "1m")
-            await prometheus.until(expression, traffic)
+        for job, expression in _queries():
+            if job == "corral" or "corral_quorum" not in expression:
+                await prometheus.until(expression, traffic)
             if 'topic!=""' in expression:
                 # A secured broker does not name its topics.
                 await prometheus.until(expression.replace('topic!=""', 'topic="hidden"'))
@@ -295,6 +308,9 @@ async def _trees_that_differ(prometheus, directory):
             await them.launch(sid)
         prometheus.scrape(corral_members=ports.values())
         await prometheus.until('count(corral_quorum_member_proven{job="corral_members"} == 1) == 2')
+        for job, expression in _queries():
+            if job != "corral" and "corral_quorum" in expression:
+                await prometheus.until(expression)
         leader = await them.leader()
         (follower,) = ports.keys() - {leader}
         them.peers[follower].history.tree.sessions[77] = 1000

@@ -60,6 +60,9 @@ VARIANTS = {
         "registry": {"enabled": True},
         "console": {"usersSecret": "people", "ingress": {"host": "c.example", "tlsSecret": "c", "className": "edge"}},
         "monitoring": {"dashboard": True},
+        "commonLabels": {"team": 7},
+        "topics": {"orders": {}},
+        "users": {"shop": {"authentication": {"type": "scram-sha-512"}}},
     },
 }
 _numbers = itertools.count()
@@ -93,12 +96,12 @@ class Release(Kubelet):
         assert not self.failures
         return run.result()
 
-    def try_apply(self, values):
+    def try_apply(self, values, chart=CHART):
         options = ("--install", "--reuse-values", "--force-conflicts", "--disable-openapi-validation")
-        return self.helm("upgrade", RELEASE, CHART, *options, values=values | {"readyDelaySeconds": self.dns_cache_s})
+        return self.helm("upgrade", RELEASE, chart, *options, values=values | {"readyDelaySeconds": self.dns_cache_s})
 
-    def apply(self, values):
-        done = self.try_apply(values)
+    def apply(self, values, chart=CHART):
+        done = self.try_apply(values, chart)
         assert done.returncode == 0, done.stderr
         return done.stdout
 
@@ -115,9 +118,28 @@ class Release(Kubelet):
 
         self.wait(are_ready, f"{count} pods are ready")
 
-    def corral(self, command):
-        words = [*command.split(), "--command-config", "/tmp/admin.properties"]
-        return self.pods["shop-kafka-0"].execute("python", "-m", "corral", *words)
+    def corral(self, command, pod="kafka-0", statuses=(0,)):
+        return self.pod_of(pod).execute("python", "-m", "corral", *command.split(), statuses=statuses)
+
+    def change_secret(self, name, texts):
+        self.api.request("PATCH", f"{self.path}/secrets/{name}", {"stringData": texts})
+
+    def starts(self, component):
+        """How often each pod of a StatefulSet has started."""
+        return list(Counter(pod.name for pod in self.history.values() if component in pod.name).values())
+
+    def last_log(self, job):
+        return [pod for pod in self.history.values() if job in pod.name][-1].log
+
+    def client_settings(self, user, password, authorities=None):
+        return {
+            "bootstrap.servers": ",".join(f"{self.external_host.format(id=broker)}:9094" for broker in range(3)),
+            "security.protocol": "SASL_SSL",
+            "ssl.ca.pem": authorities or self.secret("shop-tls")["ca.crt"],
+            "sasl.mechanism": "SCRAM-SHA-512",
+            "sasl.username": user,
+            "sasl.password": password,
+        }
 
     def follow_notes(self, notes):
         (pod, command), *_ = re.findall(r"exec (\S+) -- corral (.*)", notes)
@@ -126,9 +148,9 @@ class Release(Kubelet):
     def pod_of(self, component):
         return next(pod for name, pod in self.pods.items() if component in name)
 
-    def console(self):
+    def console(self, authority=None):
         """A visitor who has had to log in."""
-        context = ssl.create_default_context(cadata=self.secret("shop-tls")["ca.crt"])
+        context = ssl.create_default_context(cadata=authority or self.secret("shop-tls")["ca.crt"])
         context.check_hostname = False
         visitor = Visitor(f"https://{self.pod_of('console').place.host}:8090", context)
         assert visitor.ask("GET", "kafka/overview")[0] == 401
@@ -252,15 +274,7 @@ def test_grow_restart_and_shrink_under_transactions(release, dns_cache_s):
     release.apply(NO_CONSOLE | {"kafka": kafka, "racks": {"topologyKey": ZONE}, "auth": {"usersSecret": "users"}})
     release.corral("acl add --allow-principal User:app --topic app --group app --transactional-id app")
     release.corral(f"topic create app --partitions {PARTITIONS}")
-    settings = {
-        "bootstrap.servers": ",".join(f"{release.external_host.format(id=broker)}:9094" for broker in range(3)),
-        "security.protocol": "SASL_SSL",
-        "ssl.ca.pem": release.secret("shop-tls")["ca.crt"],
-        "sasl.mechanism": "SCRAM-SHA-512",
-        "sasl.username": "app",
-        "sasl.password": "app's $ecret, 1",
-    }
-    with Application(settings).running() as application:
+    with Application(release.client_settings("app", "app's $ecret, 1")).running() as application:
         release.apply({"kafka": {"replicas": 5}})
         # Broker 2 is alone in its rack, so it keeps a replica of each of the 9 partitions.
         release.wait(lambda: sum(release.replicas()) == 27, "the old replicas are deleted")
@@ -274,8 +288,7 @@ def test_grow_restart_and_shrink_under_transactions(release, dns_cache_s):
         notes = release.apply({"kafka": {"replicas": 3}})
         release.wait(lambda: release.replicas() == [9, 9, 9], "three brokers have all replicas")
         application.wait_for_commit()
-    starts = Counter(pod.name for pod in release.history.values() if "kafka" in pod.name)
-    assert list(starts.values()) == [2] * 5
+    assert release.starts("kafka") == [2] * 5
     assert "app" in release.follow_notes(notes)
     assert "kafka.voters is fixed at 3" in release.try_apply({"kafka": {"voters": 1}}).stderr
 
@@ -283,6 +296,108 @@ def test_grow_restart_and_shrink_under_transactions(release, dns_cache_s):
 def test_the_console_and_the_registry(release):
     release.apply(ONE_OF_EACH)
     _check_one_of_each(release)
+    assert "Mode: broker" in release.corral("status")
+    assert "zookeeper" in release.corral("shell ls /", "ensemble")
+
+    assert "shop-drain" in release.try_apply({"kafka": {"config": {"log.retention.hours": "7d"}}}).stderr
+    assert "log.retention.hours: Invalid value 7d" in release.last_log("drain")
+    assert (release.starts("kafka"), len(release.starts("drain"))) == ([1], 1)
+
+
+@pytest.mark.soak
+def test_commands_declarations_and_idle_pods(release):
+    release.add_secret("shop-login", {"password": "shop-secret"})
+    login = {
+        "type": "scram-sha-512",
+        "password": {"valueFrom": {"secretKeyRef": {"name": "shop-login", "key": "password"}}},
+    }
+    declared = {"topics": {"orders": {"partitions": 2}}, "users": {"shop": {"authentication": login}}}
+    release.apply(ONE_OF_EACH | declared | {"apply": {"prune": ["all"]}})
+    assert {"shop", "corral-jobs", "corral-console"} <= set(release.corral("user list", "console").split())
+    release.corral("schema list", "registry")
+    token = {"Authorization": f"Bearer {release.secret('shop-metrics')['token']}"}
+    scrapes = [release.pod_of("kafka").get("/metrics", "admin", headers=headers)[1] for headers in ({}, token)]
+    assert [("orders" in text, "\ndigest_mismatches_count 0" in text) for text in scrapes] == [
+        (False, True),
+        (True, True),
+    ]
+    for pod in ("kafka-0", "ensemble"):
+        assert "only" in release.corral("safe-to-stop", pod, (1,))
+        # A full disk of this machine is an error.
+        report = json.loads(release.corral("doctor --json", pod, (0, 1, 2)))
+        assert not [each for each in report["findings"] if each["level"] == "error" and "free" not in each["problem"]]
+
+    release.apply({"kafka": {"idle": [0]}, "ensemble": {"idle": [0]}})
+    assert "Broker 0 is done" in release.corral("recover")
+    release.corral("purge -n 3", "ensemble")
+    release.apply({"kafka": {"idle": []}, "ensemble": {"idle": []}})
+    assert "orders" in release.corral("topic list")
+    assert release.starts("kafka") == release.starts("ensemble") == [2]
+
+
+@pytest.mark.soak
+def test_an_earlier_release_upgrades_and_changes_its_passwords_and_ca(release):
+    """The application trusts both CAs from the beginning."""
+    kafka = {"config": SMALL, "external": {"enabled": True, "host": release.external_host}}
+    ensemble = {"enabled": True, "config": {"initLimit": 30, "syncLimit": 15}}
+    values = {"kafka": kafka, "ensemble": ensemble, "auth": {"usersSecret": "users"}}
+    release.apply(values, REPOSITORY / "tests/released/3430eaf4/chart.tgz")
+    for command in (
+        "acl add --allow-principal User:app --topic app --group app --transactional-id app",
+        f"topic create app --partitions {PARTITIONS}",
+    ):
+        release.corral(f"{command} --command-config /tmp/admin.properties")
+    authority, old = CertificateAuthority(), release.secret("shop-auth")
+    new_ca = authority.certificate_pem.decode()
+    release.add_secret("new-ca", {"tls.crt": new_ca, "tls.key": authority.key_pem.decode()})
+    settings = release.client_settings("app", "app's $ecret, 1", release.secret("shop-tls")["ca.crt"] + new_ca)
+    with Application(settings).running() as application:
+        release.apply({})
+        application.wait_for_commit()
+        # That chart has made the Secret immutable.
+        new = old | {"admin-password": "new-admin", "node-password": "new-node"}
+        release.api.request("DELETE", f"{release.path}/secrets/shop-auth")
+        release.add_secret("shop-auth", new)
+        release.apply({"auth": {"existingSecret": "shop-auth"}, "tls": {"caSecret": "new-ca"}})
+        application.wait_for_commit()
+    release.wait_for_pods(7)
+    assert release.secret("shop-tls-in-use")["ca.crt"].strip() == new_ca.strip()
+    assert not any(old["node-password"] in value for value in release.secret("shop-auth-in-use").values())
+    console = release.console(new_ca)
+    for path, expected in (("kafka/overview", "'brokers': 3"), ("ensemble/overview", "'leader'")):
+        wait_until(lambda path=path, expected=expected: expected in str(console.ask("GET", path)), path)
+    for user in ("admin", "node"):
+        for password, status in ((old[f"{user}-password"], 1), (new[f"{user}-password"], 0)):
+            login = f"--command-config /tmp/admin.properties -X sasl.username={user} -X sasl.password={password}"
+            release.corral(f"topic list {login}", statuses=(status,))
+
+
+@pytest.mark.soak
+def test_lost_disks_and_a_lost_quorum(release):
+    """The remedies of the manual. Pod 2 stays away at first, so the loss must be accepted."""
+    release.apply(NO_CONSOLE | {"kafka": {"config": SMALL | {"controller.quorum.fetch.timeout.ms": 10000}}})
+    release.corral("topic create orders")
+    release.change_secret("shop-auth", {"admin-password": "new-admin"})
+    release.apply({})
+    assert release.starts("kafka") == [1] * 3
+    release.corral(
+        "topic list --command-config /tmp/admin.properties -X sasl.username=admin -X sasl.password=new-admin"
+    )
+    lost = [release.pods[f"shop-kafka-{number}"] for number in (1, 2)]
+    for pod in lost:
+        release.held.add(pod.name)
+        release.lose(pod)
+    release.wait(
+        lambda: "quorum" in release.corral("cluster status", statuses=(0, 1, 2)).partition("\n")[0], "no quorum"
+    )
+    release.held.remove("shop-kafka-1")
+    release.wait(lambda: "accept-loss" in getattr(release.pods.get("shop-kafka-1"), "log", ""), "the voter waits")
+    release.corral("ensemble accept-loss", "kafka-1")
+    release.wait(lambda: release.pods["shop-kafka-1"].get("/readyz", "admin")[0] == 200, "the quorum is back")
+    release.held.clear()
+    release.wait_for_pods(3)
+    release.wait(lambda: "All is well" in release.corral("cluster status", statuses=(0, 1, 2)), "all are in sync")
+    assert "orders" in release.corral("topic list", "kafka-2")
 
 
 @pytest.mark.soak

@@ -12,6 +12,7 @@ import json
 import os
 import re
 import shlex
+import shutil
 import signal
 import ssl
 import subprocess
@@ -27,6 +28,7 @@ from corral.system.timeouts import SCALE_VARIABLE
 from tests.support.interop.kubernetes import LIMIT_S, ApiError
 from tests.support.interop.networks import ip
 from tests.support.paths import REPOSITORY
+from tests.support.waiting import wait_until
 
 ZONE = "topology.kubernetes.io/zone"
 _MACHINES = 3
@@ -35,7 +37,8 @@ _HOSTS_BYTES = 4096
 _SOURCE = str(Path(corral.__file__).parents[1])
 _IMAGE = {"/usr", "/bin", "/lib", "/lib64", "/etc/ld.so.cache", sys.prefix, sys.base_prefix, _SOURCE}
 _IMAGE |= {path for path in sys.path if path.endswith("site-packages")}
-ENTRYPOINT = json.loads((REPOSITORY / "deploy/container/Dockerfile").read_text().partition("\nENTRYPOINT")[2])
+ENTRYPOINT = json.loads((REPOSITORY / "deploy/container/Dockerfile").read_text().partition("\nENTRYPOINT")[2])[-2:]
+"""Without the image's first process."""
 
 
 def add_machines(api):
@@ -116,8 +119,18 @@ class Kubelet:
             for pod in self.pods.values():
                 pod.write_hosts(lines)
 
+    def lose(self, pod):
+        """The pod's machine is lost with its disk, and the operator deletes the pod by force."""
+        pod.is_lost = True
+        pod.signal(signal.SIGKILL)
+        wait_until(lambda: not pod.is_running, "the pod ends")
+        shutil.rmtree(self.home / f"data-{pod.name}")
+        with suppress(ApiError):
+            options = {"gracePeriodSeconds": 0, "preconditions": {"uid": pod.metadata["uid"]}}
+            self.api.request("DELETE", f"{self.path}/pods/{pod.name}", options)
+
     def secret(self, name):
-        data = self.api.request("GET", f"{self.path}/secrets/{name}")["data"]
+        data = self.api.request("GET", f"{self.path}/secrets/{name}").get("data", {})
         return {key: base64.b64decode(value).decode() for key, value in data.items()}
 
     def logs(self):
@@ -143,7 +156,7 @@ class Pod(threading.Thread):
         super().__init__(name=self.metadata["name"], daemon=True)
         (self.container,) = self.spec["containers"]
         self.deleted = threading.Event()
-        self.is_running = self.is_ready = False
+        self.is_running = self.is_ready = self.is_lost = False
         self._kubelet, self._api = kubelet, kubelet.api
         self._path = f"{kubelet.path}/pods/{self.name}"
         self._home = kubelet.home / f"{self.name}.{len(kubelet.history)}"
@@ -184,9 +197,11 @@ class Pod(threading.Thread):
             finally:
                 self._route("delete")
                 kubelet.free_places.append(self.place)
+            if self.is_lost:
+                return
             if status and self.spec["restartPolicy"] == "Always" and not kubelet.is_closed:
                 kubelet.failures.append(f"{self.name} has ended with {status}")
-            self._report("Failed" if status else "Succeeded")
+            self._report("Failed" if status else "Succeeded", status)
             self.deleted.wait()
             with suppress(ApiError):
                 options = {"gracePeriodSeconds": 0, "preconditions": {"uid": self.metadata["uid"]}}
@@ -243,10 +258,18 @@ class Pod(threading.Thread):
                 self._kubelet.named.pop(self.name, None)
         return self._process.returncode
 
-    def _report(self, phase):
+    def _report(self, phase, exit_code=None):
         self._kubelet.publish_names()
         ready = {"type": "Ready", "status": str(self.is_ready)}
         status = {"phase": phase, "conditions": [ready], "podIP": self.place.host}
+        if exit_code is not None:
+            container = {
+                "name": self.container["name"],
+                "image": self.container["image"],
+                "imageID": "",
+                "ready": False,
+            }
+            status["containerStatuses"] = [container | {"state": {"terminated": {"exitCode": exit_code}}}]
         with suppress(ApiError):
             patch = {"metadata": {"uid": self.metadata["uid"]}, "status": status}
             self._api.request("PATCH", f"{self._path}/status", patch)
@@ -285,6 +308,8 @@ class Pod(threading.Thread):
             with suppress(ApiError if secret.get("optional") else ()):
                 files = self._kubelet.secret(secret["secretName"])
                 files = {item["path"]: files[item["key"]] for item in secret.get("items", ())} or files
+        elif "configMap" in volume:
+            files = self._api.request("GET", f"{self._kubelet.path}/configmaps/{volume['configMap']['name']}")["data"]
         elif "projected" in volume:
             account = f"{self._kubelet.path}/serviceaccounts/{self.spec['serviceAccountName']}"
             files["token"] = self._api.request("POST", f"{account}/token", {"spec": {}})["status"]["token"]
@@ -332,8 +357,8 @@ class Pod(threading.Thread):
             with suppress(ProcessLookupError):
                 os.kill(self._pid(), number)
 
-    def execute(self, *command):
-        """As ``kubectl exec``. Returns the output of a command that succeeds."""
+    def execute(self, *command, statuses=(0,)):
+        """As ``kubectl exec``. Returns the output of a command that ends with one of the statuses."""
         enter = ["nsenter", f"--target={self._pid()}", "--mount", "--uts", "--net", "--pid", "--root", "--wd"]
         # As a parent, nsenter stops itself when it sees that its child was paused, and so would outlast --stall.
         enter += ["--no-fork", "unshare", "--fork"]
@@ -345,7 +370,7 @@ class Pod(threading.Thread):
             timeout=LIMIT_S,
             check=False,
         )
-        assert done.returncode == 0, f"{self.name}: {command}: {done.stdout}{done.stderr}"
+        assert done.returncode in statuses, f"{self.name}: {command}: {done.stdout}{done.stderr}"
         return done.stdout
 
     def get(self, path, port, scheme="HTTP", headers=None):

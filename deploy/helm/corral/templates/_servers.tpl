@@ -2,13 +2,20 @@
 A StatefulSet with its headless Service, disruption budget and network policy. It takes the dict of corral.pod, and:
   replicas
   ports, privatePorts  numbers by name; only the release reaches the private ones
+  annotations          of the StatefulSet, for what its pods read without a restart
   fixed                the values that old and new pods must agree on, by name
 */}}
 {{- define "corral.servers" }}
 {{- $values := .root.Values }}
 {{- $self := list .root .component }}
 {{- $name := print (include "corral.name" .root) "-" .component }}
-{{- $storage := (get $values .component).storage }}
+{{- $own := get $values .component }}
+{{- $storage := merge (dict "size" (include "corral.text" $own.storage.size)) $own.storage }}
+{{- $annotations := .annotations | default dict }}
+{{- range $own.idle }}
+  {{- if ge (int .) (int $.replicas) }}{{ fail (printf "%s.idle: there is no pod %v" $.component .) }}{{ end }}
+{{- end }}
+{{- with $own.idle }}{{ $_ := set $annotations "corral/idle" . }}{{ end }}
 {{- $ports := merge (dict "admin" 8080) .ports .privatePorts }}
 {{- $fixed := merge (dict "tls.enabled" $values.tls.enabled "auth.enabled" $values.auth.enabled "clusterDomain" $values.clusterDomain) .fixed }}
 {{- with lookup "apps/v1" "StatefulSet" .root.Release.Namespace $name }}
@@ -63,7 +70,7 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  {{- include "corral.metadata" $self | nindent 2 }}
+  {{- include "corral.metadata" (append $self $annotations) | nindent 2 }}
 spec:
   serviceName: {{ $name }}-pods
   replicas: {{ .replicas }}

@@ -5,8 +5,8 @@
 apiVersion: v1
 kind: Service
 metadata:
-  {{- include "corral.metadata" (list $ (print "external-" $id)) | nindent 2 }}
-  annotations: {{ toJson $external.annotations | replace "{id}" $id }}
+  {{- $annotations := include "corral.texts" (list $external.annotations) | replace "{id}" $id | fromJson }}
+  {{- include "corral.metadata" (list $ (print "external-" $id) $annotations) | nindent 2 }}
 spec:
   type: {{ $external.type }}
   {{- with $external.loadBalancerSourceRanges }}

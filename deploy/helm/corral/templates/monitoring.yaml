@@ -5,14 +5,16 @@
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  {{- include "corral.metadata" (list . "servers") | nindent 2 }}
-    {{- with $monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  {{- include "corral.metadata" (list . "servers" dict $monitoring.labels) | nindent 2 }}
 spec:
   selector:
     matchLabels:
       {{- include "corral.selector" (list . "") | nindent 6 }}
   podMetricsEndpoints:
     - port: admin
+      {{- if .Values.auth.enabled }}
+      authorization: {type: Bearer, credentials: {name: {{ include "corral.tokenSecret" . | quote }}, key: token}}
+      {{- end }}
       # The rules take each job for one cluster.
       relabelings:
         - {targetLabel: job, replacement: {{ $job }}/kafka}
@@ -22,8 +24,7 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  {{- include "corral.metadata" (list . "alerts") | nindent 2 }}
-    {{- with $monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  {{- include "corral.metadata" (list . "alerts" dict $monitoring.labels) | nindent 2 }}
 spec:
   {{- /* An AlertmanagerConfig gets only alerts with the label of its namespace, and sums drop that label. */}}
   {{- $rules := .Files.Get "files/alerts.yaml" | replace "labels: {" (printf "labels: {namespace: %q, " .Release.Namespace) }}
@@ -34,8 +35,12 @@ spec:
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  {{- include "corral.metadata" (list . "dashboard") | nindent 2 }}
-    grafana_dashboard: "1"
+  {{- include "corral.metadata" (list . "dashboard" dict (dict "grafana_dashboard" "1")) | nindent 2 }}
 data:
+  {{- if .Values.kafka.enabled }}
   corral.json: {{ .Files.Get "files/dashboard.json" | quote }}
+  {{- end }}
+  {{- if .Values.ensemble.enabled }}
+  corral-ensemble.json: {{ .Files.Get "files/ensemble-dashboard.json" | quote }}
+  {{- end }}
 {{- end }}

@@ -1,18 +1,23 @@
 {{- /*
-Both Secrets outlive the release, as the volumes do. They are immutable because `helm template` cannot look them up:
-its new random values would lock restarted pods out of their cluster.
+The passwords and the CA outlive the release, as the volumes do. `helm template` cannot look them up, and would make
+new ones each time. So they are immutable there, and the API server refuses that.
 */}}
 {{- $name := include "corral.name" . }}
+{{- $keep := dict "helm.sh/resource-policy" "keep" }}
+{{- /* With a cluster, a look-up of no name returns a list object, even if it has no items. */}}
+{{- $canLookUp := not (empty (lookup "v1" "Secret" .Release.Namespace "")) }}
 {{- if and .Values.auth.enabled (not .Values.auth.existingSecret) }}
+{{- $found := lookup "v1" "Secret" .Release.Namespace (print $name "-auth") }}
 ---
 apiVersion: v1
 kind: Secret
 metadata:
-  {{- include "corral.metadata" (list . "auth") | nindent 2 }}
-  annotations: {helm.sh/resource-policy: keep}
+  {{- include "corral.metadata" (list . "auth" $keep) | nindent 2 }}
+{{- if or $found.immutable (not $canLookUp) }}
 immutable: true
+{{- end }}
 data:
-  {{- with lookup "v1" "Secret" .Release.Namespace (print $name "-auth") }}
+  {{- with $found }}
   {{- toYaml .data | nindent 2 }}
   {{- else }}
   admin-password: {{ randAlphaNum 32 | b64enc }}
@@ -22,7 +27,8 @@ data:
 {{- end }}
 
 {{- if and .Values.tls.enabled (not .Values.tls.existingSecret) }}
-{{- $data := (lookup "v1" "Secret" .Release.Namespace (print $name "-tls")).data }}
+{{- $secret := include "corral.tlsSecret" . }}
+{{- $data := (lookup "v1" "Secret" .Release.Namespace $secret).data }}
 {{- if not $data }}
   {{- /* All components are named, so that each can be enabled later. */}}
   {{- $hosts := list "localhost" }}
@@ -33,7 +39,16 @@ data:
     {{- $short := print $name "-" . }}
     {{- $hosts = concat $hosts (list $short (print $short "." $.Release.Namespace) (print $short "." $.Release.Namespace ".svc") (include "corral.host" (list $ .))) }}
   {{- end }}
-  {{- $ca := genCA (print $name " CA") 3650 }}
+  {{- $ca := "" }}
+  {{- with .Values.tls.caSecret }}
+    {{- $given := (lookup "v1" "Secret" $.Release.Namespace .).data | default dict }}
+    {{- if not (and (get $given "tls.crt") (get $given "tls.key")) }}
+      {{- fail (printf "tls.caSecret: there is no Secret %s with tls.crt and tls.key; under `helm template`, use tls.existingSecret" .) }}
+    {{- end }}
+    {{- $ca = buildCustomCert (get $given "tls.crt") (get $given "tls.key") }}
+  {{- else }}
+    {{- $ca = genCA (print $name " CA") 3650 }}
+  {{- end }}
   {{- $issued := genSignedCert $name (list "127.0.0.1") $hosts 3650 $ca }}
   {{- $data = dict "ca.crt" (b64enc $ca.Cert) "ca.key" (b64enc $ca.Key) "tls.crt" (b64enc $issued.Cert) "tls.key" (b64enc $issued.Key) }}
 {{- end }}
@@ -41,8 +56,7 @@ data:
 apiVersion: v1
 kind: Secret
 metadata:
-  {{- include "corral.metadata" (list . "tls") | nindent 2 }}
-  annotations: {helm.sh/resource-policy: keep}
+  {{- include "corral.metadata" (list . (trimPrefix (print $name "-") $secret) $keep) | nindent 2 }}
 type: kubernetes.io/tls
 immutable: true
 data:
@@ -67,5 +81,29 @@ type: kubernetes.io/tls
 data:
   tls.crt: {{ b64enc $issued.Cert }}
   tls.key: {{ b64enc $issued.Key }}
+{{- end }}
+{{- end }}
+
+{{- /* The last Job fills these two with what the pods use. The passwords there are those that the volumes know. */}}
+{{- range $kind, $annotations := dict "auth" $keep "tls" dict }}
+{{- if (get $.Values $kind).enabled }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  {{- include "corral.metadata" (list $ (print $kind "-in-use") $annotations) | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{- if and .Values.auth.enabled (not .Values.monitoring.tokenSecret) }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  {{- include "corral.metadata" (list . "metrics") | nindent 2 }}
+{{- /* Otherwise the last Job makes the token, so that the rendering stays the same. */}}
+{{- if or $canLookUp (not .Values.auth.existingSecret) }}
+data:
+  token: {{ dig "data" "token" (randAlphaNum 32 | b64enc) (lookup "v1" "Secret" .Release.Namespace (print $name "-metrics")) }}
 {{- end }}
 {{- end }}

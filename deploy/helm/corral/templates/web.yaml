@@ -18,6 +18,13 @@
 {{- if $.Values.kafka.enabled }}
   {{- $args = concat $args (list "--command-config" "/tmp/admin.properties") }}
 {{- end }}
+{{- if $.Values.registry.enabled }}
+  {{- $_ := set $env "CORRAL_REGISTRY_SERVICE" (print (include "corral.host" (list $ "registry")) ":8081") }}
+  {{- if $.Values.registry.usersSecret }}{{ $_ := set $env "CORRAL_REGISTRY_HAS_USERS" true }}{{ end }}
+  {{- $ownNames := list }}
+  {{- range $own.env }}{{ $ownNames = append $ownNames .name }}{{ end }}
+  {{- if and $.Values.tls.enabled (not (has "SSL_CERT_FILE" $ownNames)) }}{{ $_ := set $env "SSL_CERT_FILE" "/etc/corral/tls/ca.crt" }}{{ end }}
+{{- end }}
 {{- $paths := list "/livez" "/readyz" }}
 {{- if eq $component "registry" }}
   {{- $args = concat $args (list "--bootstrap-server" "$(CORRAL_BOOTSTRAP)") }}
@@ -31,11 +38,11 @@
     {{- range until (int $.Values.ensemble.replicas) }}
       {{- $members = append $members (printf "%s-ensemble-%d.%s:%s" $name . (include "corral.podDomain" (list $ "ensemble")) (include "corral.clientPort" $)) }}
     {{- end }}
+    {{- $_ := set $env "CORRAL_ENSEMBLE" (join "," $members) }}
     {{- $args = concat $args (list "--client-configuration" "ensemble=/tmp/zookeeper.properties" (print "ensemble=" (join "," $members))) }}
   {{- end }}
   {{- if $.Values.registry.enabled }}
-    {{- $_ := set $env "CORRAL_REGISTRY_ADDRESS" (print (include "corral.host" (list $ "registry")) ":8081") }}
-    {{- if $.Values.tls.enabled }}{{ $_ := set $env "SSL_CERT_FILE" "/etc/corral/tls/ca.crt" }}{{ end }}
+    {{- $_ := set $env "CORRAL_REGISTRY_ADDRESS" $env.CORRAL_REGISTRY_SERVICE }}
   {{- end }}
 {{- end }}
 {{- $live := dict "path" (first $paths) "port" "http" "scheme" (upper $scheme) }}
@@ -66,8 +73,8 @@ spec:
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
-  {{- include "corral.metadata" (list . "console") | nindent 2 }}
-  annotations: {{ merge dict ($ingress.annotations | default dict) (dict "nginx.ingress.kubernetes.io/backend-protocol" (upper $scheme)) | toJson }}
+  {{- $annotations := merge dict ($ingress.annotations | default dict) (dict "nginx.ingress.kubernetes.io/backend-protocol" (upper $scheme)) }}
+  {{- include "corral.metadata" (list . "console" $annotations) | nindent 2 }}
 spec:
   {{- with $ingress.className }}
   ingressClassName: {{ quote . }}

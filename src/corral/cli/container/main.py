@@ -12,11 +12,14 @@ import os
 import signal
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Final, NoReturn
 
+from corral.ops.container.defaults import VARIABLE, Defaults, write_broker_file, write_defaults
 from corral.ops.container.server import configuration_file, write_configuration
-from corral.ops.container.variables import role_of
+from corral.ops.container.variables import kafka_variables, role_of
+from corral.ops.container.volumes import path_of
 from corral.ops.errors import OpsError
 from corral.system.child_python import python_command
 from corral.system.errors import StorageError
@@ -53,6 +56,11 @@ def _dispatch(arguments: list[str]) -> NoReturn:
     name = Path(command).name.removesuffix(".sh")
     if command == "pod":
         _run_for_chart(rest)
+    # The last two need a stopped broker or its file, so they may run in a container of their own.
+    if [command, *rest] == ["broker"] or (command in ("recover", "tiers") and kafka_variables(os.environ)):
+        # A start reports the same errors, and the other commands may have their own file.
+        with suppress(OpsError, ConfigError, StorageError):
+            _describe_broker(Defaults())
     if command in ("broker", "takeover", "format"):
         _run_for_broker(command, rest)
     if command == "registry":
@@ -64,7 +72,7 @@ def _dispatch(arguments: list[str]) -> NoReturn:
         # Confluent's image gives KAFKA_OPTS to ZooKeeper too, and it may name the JAAS file.
         flags = (os.environ.get(variable, "") for variable in ("KAFKA_OPTS", "SERVER_JVMFLAGS"))
         os.environ["SERVER_JVMFLAGS"] = " ".join(flags)
-        _run("server", str(write_configuration(os.environ)))
+        _run("server", str(_describe_server(Defaults())))
     if name == "zkServer" and rest == ["status"]:
         _run("status", str(configuration_file(os.environ)))
     if name in _TOOLS:
@@ -78,27 +86,71 @@ def _dispatch(arguments: list[str]) -> NoReturn:
 
 
 def _run_for_chart(arguments: list[str]) -> NoReturn:
-    # Imported here because other containers start sooner without them.
-    from corral.ops.pods.credentials import Credentials
-    from corral.ops.pods.settings import first_users, member_variables, node_variables
-
     if "CORRAL_SECURITY_PROTOCOL" not in os.environ:
         raise OpsError("`pod` is only for the containers of the Helm chart")
-    credentials = Credentials(os.environ)
-    if arguments in (["broker"], ["controller"]):
-        credentials.write_kafka_client()
-        os.environ.update(node_variables(os.environ, is_broker=arguments == ["broker"]))
-        _run_for_broker("broker", [], first_users(credentials))
-    if arguments == ["server"]:
-        credentials.write_zookeeper_client()
-        if credentials.has_logins:
-            credentials.write_member_jaas()
-        _run("server", str(write_configuration(os.environ | member_variables(os.environ))))
+    if arguments in (["broker"], ["controller"], ["server"]):
+        _run_server_pod(arguments[0])
+    # Imported here because other containers start sooner without it.
     from corral.cli.container.pods import pod
 
     # The first process of a container ignores a signal for which it has no handler.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     pod.main(arguments, prog_name="pod")
+
+
+def _run_server_pod(kind: str) -> NoReturn:
+    # Imported here because other containers start sooner without them.
+    import asyncio
+
+    from corral.ops.pods.credentials import Credentials
+    from corral.ops.pods.idle import is_held, stay_idle
+    from corral.ops.pods.settings import first_users
+    from corral.ops.pods.starting import prepare_member, prepare_node
+
+    original, credentials, is_idle = dict(os.environ), Credentials(os.environ), is_held(os.environ)
+    if kind == "server":
+        defaults = prepare_member(os.environ, credentials)
+        # The disk of an idle pod may be full.
+        path = _describe_server(defaults, path_of("tmp/zoo.cfg") if is_idle else None)
+        if not is_idle:
+            _run("server", str(path))
+    else:
+        defaults = prepare_node(os.environ, credentials, is_broker=kind == "broker")
+        _describe_broker(defaults)
+        if not is_idle:
+            _run_for_broker("broker", [], first_users(credentials))
+    if not asyncio.run(stay_idle(original)):
+        sys.exit(0)
+    # From the beginning, because the Secrets may have changed meanwhile.
+    os.execve(sys.executable, sys.orig_argv, original)
+
+
+def _describe_server(defaults: Defaults, path: Path | None = None) -> Path:
+    """Write zoo.cfg, and what the commands in this container need to find the server."""
+    # Imported here because a broker starts sooner without it.
+    from corral.ops.processes.server_arguments import data_directories
+
+    path, znodes = write_configuration(os.environ, path), []
+    if VARIABLE in os.environ:
+        # The server explains what is wrong with a file.
+        with suppress(OpsError):
+            znodes = [str(directory) for directory in reversed(data_directories(path))]
+        write_defaults(os.environ, defaults._replace(configuration=str(path), znodes=znodes))
+    return path
+
+
+def _describe_broker(defaults: Defaults) -> None:
+    """Write what the commands in this container need to find the broker."""
+    # Imported here because a coordination server starts sooner without them.
+    from corral.kafka.log.dirs.directory import QUORUM_DATA
+    from corral.ops.container.broker import plan_broker
+
+    if VARIABLE in os.environ:
+        environment = dict(os.environ)
+        plan = plan_broker(environment)
+        znodes = [str(plan.directories[0] / QUORUM_DATA)] if plan.is_node else []
+        path = write_broker_file(environment, plan.arguments)
+        write_defaults(environment, defaults._replace(configuration=path, znodes=znodes))
 
 
 def _run_for_broker(command: str, own: list[str], scram_users: Sequence[str] = ()) -> NoReturn:

@@ -14,14 +14,15 @@ from corral.kafka.admin.cluster import describe_cluster, describe_log_dirs
 from corral.kafka.admin.membership import uncordon
 from corral.kafka.admin.moves import cancel_moves, moves_from
 from corral.kafka.admin.rebalancing import survey_cluster
-from corral.kafka.admin.users import set_password
+from corral.kafka.admin.users import delete_password, describe_users, set_password
 from corral.kafka.client.client import KafkaClient
-from corral.kafka.client.errors import ClientError
+from corral.kafka.client.errors import ClientError, RefusedError
 from corral.kafka.client.properties import read_client_properties
 from corral.kafka.protocol.messages.cluster import DescribeClusterRequest, DescribeClusterResponse
 from corral.ops.errors import OpsError
 from corral.ops.pods.api import KubernetesApi
-from corral.ops.pods.credentials import MECHANISM, Credentials
+from corral.ops.pods.credentials import MECHANISM, OWN_USERS, Credentials
+from corral.ops.pods.rollout import ROLLOUT_S
 from corral.sasl.scram import ITERATIONS_MIN
 from corral.system.backoff import Backoff
 from corral.system.child_python import python_command
@@ -30,8 +31,9 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Mapping
     from pathlib import Path
 
+    from corral.ops.pods.credentials import Part
+
 _T = TypeVar("_T")
-_ROLLOUT_S: Final = 86400.0
 _SHARE_MIN: Final = 0.9
 """Of the mean number of replicas. It is high, so that the next Job continues a balance that was interrupted."""
 
@@ -39,9 +41,16 @@ _SHARE_MIN: Final = 0.9
 class Scaling:
     """Each method can be repeated, and raises OpsError or OSError. ``brokers`` is the wanted number of pods."""
 
-    def __init__(self, environment: Mapping[str, str], report: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        environment: Mapping[str, str],
+        report: Callable[[str], None],
+        credentials: Credentials | None = None,
+        part: Part = "node",
+    ) -> None:
         self._api = KubernetesApi(environment)
-        self._credentials = Credentials(environment)
+        self._credentials = credentials or Credentials(environment)
+        self._part = part
         self._limits = ["--throttle", rate] if (rate := environment.get("CORRAL_THROTTLE")) else []
         if moves := environment.get("CORRAL_MOVES_PER_BROKER"):
             self._limits += ["--moves-per-broker", moves]
@@ -50,7 +59,33 @@ class Scaling:
     @cached_property
     def _properties(self) -> Path:
         """Not before it is needed: Argo CD runs :meth:`prepare` before it creates the Secrets."""
-        return self._credentials.write_kafka_client()
+        return self._credentials.write_kafka_client(self._part)
+
+    def find_refusal(self) -> str | None:
+        """Why the first broker refuses a new pod's password, or why that pod would refuse its certificate."""
+
+        async def try_login(client: KafkaClient) -> str | None:
+            try:
+                await client.connect((await client.bootstrap_addresses())[0])
+            except ClientError as error:
+                return str(error) if isinstance(error, RefusedError) else None
+            return None
+
+        return self._call(try_login)
+
+    def set_own_users(self) -> None:
+        """Give the chart's users the passwords of this step of a rotation, and delete those that it has ended."""
+
+        async def set_all(client: KafkaClient) -> None:
+            wanted = self._credentials.kafka_users()
+            for user, password in wanted.items():
+                await set_password(client, user, MECHANISM, password, ITERATIONS_MIN)
+            existing, _ = (await describe_users(client)).split()
+            for user in OWN_USERS:
+                if user not in wanted and MECHANISM in existing.get(user, ()):
+                    await delete_password(client, user, MECHANISM)
+
+        self._call(set_all)
 
     def prepare(self, brokers: int) -> None:
         """Before an upgrade. One that removes no pod does not need the cluster, so it can repair one that is down."""
@@ -90,7 +125,7 @@ class Scaling:
     def finish(self, brokers: int, *, balances: bool) -> None:
         """After an upgrade: set passwords, unregister the brokers that have gone, and fill the new ones."""
         # A wrong Secret must end the Job, not keep it waiting.
-        self._credentials.write_kafka_client()
+        self._credentials.write_kafka_client(self._part)
         if not self._wait_for_pods(brokers):
             return
         self._call(self._set_passwords)
@@ -115,7 +150,7 @@ class Scaling:
 
     def _wait_for_pods(self, brokers: int) -> bool:
         """False if a later change has made this Job obsolete."""
-        backoff = Backoff(0.5, 3.0, timeout_s=_ROLLOUT_S)
+        backoff = Backoff(0.5, 3.0, timeout_s=ROLLOUT_S)
         reported = None
         while not backoff.expired:
             reason = f"waiting until {brokers} brokers are up to date and ready"
@@ -153,7 +188,11 @@ class Scaling:
 
     def _command(self, *arguments: str) -> None:
         self._report(f"cluster {' '.join(arguments)}")
-        command = python_command("-m", "corral", "cluster", *arguments, "--command-config", str(self._properties))
+        self.run_command("cluster", *arguments)
+
+    def run_command(self, *arguments: str) -> None:
+        """Run ``corral`` for this cluster, and report its output."""
+        command = python_command("-m", "corral", *arguments, "--command-config", str(self._properties))
         last = ""
         with subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
@@ -161,7 +200,7 @@ class Scaling:
             for line in process.stdout or ():
                 self._report(last := line.rstrip())
         if process.returncode:
-            raise OpsError(f"{arguments[0]} has failed: {last}")
+            raise OpsError(f"the command has failed: {last}")
 
 
 def _id_option(brokers: Collection[int]) -> tuple[str, str]:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from corral.ops.container.variables import pod_ordinal
 from corral.ops.errors import OpsError
 from corral.ops.pods.api import KubernetesApi
-from corral.ops.pods.credentials import MECHANISM, OWN_USERS, Credentials
+from corral.ops.pods.credentials import MECHANISM, Credentials
 from corral.system.net.address import Address
 
 if TYPE_CHECKING:
@@ -28,7 +28,9 @@ def own_host(environment: Mapping[str, str]) -> str:
     return f"{environment['CORRAL_STATEFUL_SET']}-{own_ordinal(environment)}.{environment['CORRAL_POD_DOMAIN']}"
 
 
-def node_variables(environment: Mapping[str, str], *, is_broker: bool) -> dict[str, str]:
+def node_variables(
+    environment: Mapping[str, str], *, is_broker: bool, credentials: Credentials | None = None
+) -> dict[str, str]:
     """The id, roles, listeners, rack and login of a Kafka node. Raises OpsError, OSError."""
     ordinal, host = own_ordinal(environment), own_host(environment)
     voters = environment["KAFKA_CONTROLLER_QUORUM_VOTERS"].split(",")
@@ -56,7 +58,7 @@ def node_variables(environment: Mapping[str, str], *, is_broker: bool) -> dict[s
         if not (rack := KubernetesApi(environment).node_labels().get(label)):
             raise OpsError(f"the machine {environment['CORRAL_NODE_NAME']} lacks {label}, which is racks.topologyKey")
         variables["KAFKA_BROKER_RACK"] = rack
-    credentials = Credentials(environment)
+    credentials = credentials or Credentials(environment)
     if credentials.has_logins:
         variables["CLUSTER_ID"] = credentials.cluster_id()
         for listener in (*advertised, "CONTROLLER"):
@@ -67,8 +69,8 @@ def node_variables(environment: Mapping[str, str], *, is_broker: bool) -> dict[s
 
 def first_users(credentials: Credentials) -> list[str]:
     """The SCRAM users of a new cluster, as ``--add-scram`` takes them. Raises OpsError."""
-    users = OWN_USERS if credentials.has_logins else ()
-    return [f'{MECHANISM}=[name="{user}",password="{credentials.password(user)}"]' for user in users]
+    users = credentials.kafka_users() if credentials.has_logins else {}
+    return [f'{MECHANISM}=[name="{user}",password="{password}"]' for user, password in users.items()]
 
 
 def member_variables(environment: Mapping[str, str]) -> dict[str, str]:

@@ -24,6 +24,8 @@ _LOCAL: Final = "127.0.0.1"
 _TIMEOUT_S: Final = 30.0
 UNREADY_S: Final = 300.0
 """A pod that is not ready for this long may stop. Otherwise no upgrade could repair a cluster that is down."""
+HUNG_S: Final = 60.0
+"""A server that does not respond for this long serves no client. The liveness probe has ended with the deletion."""
 
 
 def probe(host: str, path: str) -> str | None:
@@ -66,7 +68,8 @@ class StopGuard:
         """Returns None when the stop is safe, or the last obstacle when the wait is given up."""
         # The first pause lets every pod that is deleted in the same second appear in the queue.
         backoff = Backoff(1.0, 5.0, timeout_s=limit_s, clock=clock)
-        ready_at, reported = clock(), None
+        ready_at = live_at = clock()
+        reported = None
         while True:
             sleep(backoff.next())
             try:
@@ -79,15 +82,18 @@ class StopGuard:
             if obstacle != reported:
                 report(reported := obstacle)
             if probe(_LOCAL, "/readyz") is None:
-                ready_at = clock()
-            if backoff.expired or clock() - ready_at >= UNREADY_S:
+                ready_at = live_at = clock()
+            elif probe(_LOCAL, "/livez") is None:
+                live_at = clock()
+            if backoff.expired or clock() - ready_at >= UNREADY_S or clock() - live_at >= HUNG_S:
                 return obstacle
 
     def _find_obstacle(self) -> str | None:
         try:
             if self._api.is_configured:
                 wanted = self._api.stateful_set()
-                if wanted.replicas == 0 or self._api.is_namespace_terminating():
+                # No pod is left to serve if all are to be idle, or there are to be none.
+                if len(wanted.idle) == wanted.replicas or self._api.is_namespace_terminating():
                     return None
                 self._replicas = wanted.replicas
                 queue = self._api.terminating_pods(wanted.selector)

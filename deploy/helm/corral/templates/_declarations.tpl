@@ -1,0 +1,42 @@
+{{/* The ConfigMap with the values "topics" and "users". It takes the root context, and the last Job, which it extends. */}}
+{{- define "corral.declarations" }}
+{{- $root := first . }}
+{{- $job := last . }}
+{{- $values := $root.Values }}
+{{- $documents := list }}
+{{- range $kind, $specs := dict "KafkaTopic" $values.topics "KafkaUser" $values.users }}
+  {{- range $name, $spec := $specs }}
+    {{- $documents = append $documents (toJson (dict "apiVersion" "kafka.strimzi.io/v1" "kind" $kind "metadata" (dict "name" $name) "spec" ($spec | default dict))) }}
+  {{- end }}
+{{- end }}
+{{- $passwords := list }}
+{{- range $name, $spec := $values.users }}
+  {{- if has $name (include "corral.superUsers" $root | fromJsonArray) }}{{ fail (printf "users: %s belongs to the chart" $name) }}{{ end }}
+  {{- if eq (dig "authentication" "type" "" ($spec | default dict)) "scram-sha-512" }}
+    {{- /* Without a reference, it is the Secret that Strimzi has made for the user. */}}
+    {{- $secret := dig "authentication" "password" "valueFrom" "secretKeyRef" "name" $name $spec | toString }}
+    {{- if regexMatch "^[a-z0-9]([-.a-z0-9]{0,251}[a-z0-9])?$" $secret }}{{ $passwords = append $passwords $secret }}{{ end }}
+  {{- end }}
+{{- end }}
+{{- $args := list "--" "/etc/corral/declarations" }}
+{{- $mounts := list (dict "name" "declarations" "path" "declarations" "source" (dict "configMap" (dict "name" (print (include "corral.name" $root) "-declarations")))) }}
+{{- range $number, $secret := uniq $passwords }}
+  {{- $mounts = append $mounts (dict "name" (print "password-" $number) "path" (print "passwords/" $secret) "source" (dict "secret" (dict "secretName" $secret "optional" true))) }}
+{{- end }}
+{{- if $passwords }}{{ $args = concat $args (list "--secrets" "/etc/corral/passwords") }}{{ end }}
+{{- with $values.apply }}
+  {{- with .prune }}{{ $args = concat $args (list "--prune" (join "," .)) }}{{ end }}
+  {{- range .keep }}{{ $args = concat $args (list "--keep" (include "corral.value" .)) }}{{ end }}
+  {{- if .allowDataLoss }}{{ $args = append $args "--yes" }}{{ end }}
+{{- end }}
+{{- with $values.kafka.balance.throttle }}{{ $args = concat $args (list "--throttle" (include "corral.text" .)) }}{{ end }}
+{{- $_ := set $job "args" (concat $job.args $args) }}
+{{- $_ := set $job "mounts" $mounts }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "corral.metadata" (list $root "declarations") | nindent 2 }}
+data:
+  declarations.yaml: {{ join "\n---\n" $documents | toJson }}
+{{- end }}

@@ -188,6 +188,8 @@ def test_passwords_in_a_folder(read, tmp_path):
     declared = read(text, secrets=tmp_path)
     assert declared.passwords == {"u": "päss word "}
     assert f"{tmp_path}/v/password" in declared.missing_passwords["v"]
+    (tmp_path / "v").write_text("flat\n")
+    assert read(text, secrets=tmp_path).passwords["v"] == "flat"
     assert not read(text.replace("name: logins", "name: ../logins"), secrets=tmp_path / "logins").passwords
     with pytest.raises(DeclarationError, match="have different passwords"):
         read(

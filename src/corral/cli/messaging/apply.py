@@ -16,7 +16,7 @@ from corral.cli.options import dry_run_option, json_option
 from corral.cli.output import INCOMPLETE, print_error, print_json, printable
 from corral.cli.progress import counting_bar
 from corral.kafka.admin.rebalancing import plan_topics
-from corral.ops.declarations.execution import Reassignment, run_step, steps
+from corral.ops.declarations.execution import Reassignment, run_step, steps, undo_step
 from corral.ops.declarations.files import read_declarations
 from corral.ops.declarations.model import DeclarationError
 from corral.ops.declarations.plan import PRUNABLE, Policy, some_names
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
     from contextlib import AbstractContextManager
 
+    from corral.ops.declarations.execution import Step
     from corral.ops.declarations.model import Declarations
     from corral.ops.declarations.plan import Change, Plan
 
@@ -122,7 +123,7 @@ def apply(
     if not dry_run:
         if not yes:
             _confirm(cluster, declared, policy, plan)
-        _carry_out(cluster, plan, throttle)
+        _carry_out(cluster, declared, plan, throttle)
         if plan.changes and (left := cluster.run(wait_for_effect, declared, policy, plan, _progress)):
             for change in left:
                 print_error(f"Error: the brokers have accepted this, but do not show it: {_describe(change)}")
@@ -185,17 +186,21 @@ def _confirm(cluster: Cluster, declared: Declarations, policy: Policy, plan: Pla
         raise click.ClickException(f"the cluster is no longer as the plan found it; {_UNCHANGED}")
 
 
-def _carry_out(cluster: Cluster, plan: Plan, throttle: int | None) -> None:
-    for step in steps(plan):
+def _carry_out(cluster: Cluster, declared: Declarations, plan: Plan, throttle: int | None) -> None:
+    for step in steps(plan, declared):
         if isinstance(step, Reassignment):
             print_error(f"Changing the replicas of {some_names(step.topics)}")
             try:
                 carry_out(cluster, cluster.run(plan_topics, step.topics, None, step.replicas), throttle)
             except click.ClickException as error:
                 raise _failure([error.message], _PARTLY_DONE) from error
-            continue
-        with _progress(step.doing, len(step.items)) as advance:
-            done, errors = cluster.run(run_step, step, advance)
-        print_error(f"{step.doing}: {done} of {len(step.items)}")
-        if errors:
-            raise _failure(errors, _PARTLY_DONE)
+        elif errors := _run_step(cluster, step):
+            is_undone = step.can_undo and not _run_step(cluster, undo_step(plan))
+            raise _failure(errors, _UNCHANGED if is_undone else _PARTLY_DONE)
+
+
+def _run_step(cluster: Cluster, step: Step) -> list[str]:
+    with _progress(step.doing, len(step.items)) as advance:
+        done, errors = cluster.run(run_step, step, advance)
+    print_error(f"{step.doing}: {done} of {len(step.items)}")
+    return errors

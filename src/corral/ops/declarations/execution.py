@@ -13,7 +13,7 @@ from corral.kafka.admin.topics import create_partitions, create_topics, delete_t
 from corral.kafka.admin.users import delete_password
 from corral.kafka.client.errors import ClientError
 from corral.kafka.security.acls import Filter, Permission
-from corral.ops.declarations.model import MECHANISM
+from corral.ops.declarations.model import MECHANISM, USER_PREFIX
 from corral.ops.declarations.planner import by_count
 from corral.ops.declarations.user_plan import as_rules
 from corral.sasl.scram import ITERATIONS_MIN
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
     from corral.kafka.admin.acls import AclBinding
     from corral.kafka.client.client import KafkaClient
+    from corral.ops.declarations.model import Declarations
     from corral.ops.declarations.plan import Plan
 
 _AT_ONCE: Final = 200
@@ -38,6 +39,8 @@ class Step(NamedTuple):
     items: Mapping[Any, Any]
     describe: Callable[[Any], str] = str
     """Names the key of an item in a message."""
+    can_undo: bool = False
+    """Whether :func:`undo_step` takes back this step and all before it."""
 
 
 class Reassignment(NamedTuple):
@@ -47,7 +50,7 @@ class Reassignment(NamedTuple):
     replicas: int
 
 
-def steps(plan: Plan) -> list[Step | Reassignment]:
+def steps(plan: Plan, declared: Declarations) -> list[Step | Reassignment]:
     """The steps that have something to do.
 
     A user gets its password after its limits, and an ACL that denies is there as long as one that allows. Replicas are
@@ -56,6 +59,10 @@ def steps(plan: Plan) -> list[Step | Reassignment]:
 
     def acls(bindings: list[AclBinding], permission: Permission) -> dict[AclBinding, None]:
         return {binding: None for binding in bindings if binding.entry.permission == permission}
+
+    def with_source(binding: AclBinding) -> str:
+        user = declared.users[binding.entry.principal.removeprefix(USER_PREFIX)]
+        return user.problem(str(as_rules([binding])[0]), user.acls[binding])
 
     def credentials(passwords: Mapping[str, str]) -> dict[str, NewPassword]:
         return {name: NewPassword(text, plan.iterations.get(name, ITERATIONS_MIN)) for name, text in passwords.items()}
@@ -66,9 +73,9 @@ def steps(plan: Plan) -> list[Step | Reassignment]:
     quotas = {(("user", name),): changes for name, changes in plan.quotas.items()}
     settings = {ConfigResource(ConfigType.TOPIC, name): changes for name, changes in plan.settings.items()}
     ordered: list[Step | Reassignment] = [
-        # First, because brokers cannot validate ACLs.
-        Step("Adding ACLs that deny", create_acls, acls(plan.added_acls, Permission.DENY), _describe_acl),
-        Step("Adding ACLs", create_acls, acls(plan.added_acls, Permission.ALLOW), _describe_acl),
+        # Brokers cannot validate ACLs. So they come first, while a refusal can still leave the cluster as it was.
+        Step("Adding ACLs that deny", create_acls, acls(plan.added_acls, Permission.DENY), with_source, can_undo=True),
+        Step("Adding ACLs", create_acls, acls(plan.added_acls, Permission.ALLOW), with_source, can_undo=True),
         Step("Creating topics", create_topics, plan.new_topics),
         Step("Changing quotas", alter_quotas, quotas, lambda entity: entity[0][1]),
         Step("Setting passwords", _set_passwords, credentials(plan.passwords | plan.unverified_passwords)),
@@ -83,6 +90,12 @@ def steps(plan: Plan) -> list[Step | Reassignment]:
         Step("Deleting topics", delete_topics, plan.deleted_topics),
     ]
     return [step for step in ordered if isinstance(step, Reassignment) or step.items]
+
+
+def undo_step(plan: Plan) -> Step:
+    """The step that removes the ACLs that a plan adds. Those that deny go last."""
+    added = sorted(plan.added_acls, key=lambda binding: binding.entry.permission == Permission.DENY)
+    return Step("Taking the ACLs back", _delete_acls, dict.fromkeys(added), _describe_acl)
 
 
 async def run_step(client: KafkaClient, step: Step, advance: Callable[[int], None]) -> tuple[int, list[str]]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import os
 import re
 from typing import TYPE_CHECKING, Final
 
@@ -59,7 +60,9 @@ class Secrets:
     def _path(self, wanted: SecretKey) -> Path | None:
         if self._folder is None or not (_FILE_NAME.fullmatch(wanted.secret) and _FILE_NAME.fullmatch(wanted.key)):
             return None
-        return self._folder / wanted.secret / wanted.key
+        path = self._folder / wanted.secret
+        # One mounted Secret may have a key for each user.
+        return path if not wanted.is_explicit and os.path.isfile(path) else path / wanted.key  # noqa: PTH113 - Path raises for a long name
 
 
 def _from_document(document: Field, key: str) -> str | None:

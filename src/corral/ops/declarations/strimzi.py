@@ -116,7 +116,7 @@ def topic_name(document: Field) -> str:
     """The name that brokers know."""
     field = document.get("spec").get("topicName") or document.get("metadata").get("name")
     if not TOPIC_NAME.fullmatch(field.text()):
-        raise field.error("must have at most 249 characters: ASCII letters, digits, dots, hyphens and underscores")
+        raise field.error("must have only ASCII letters, digits, dots, hyphens and underscores, at most 249")
     return field.text()
 
 

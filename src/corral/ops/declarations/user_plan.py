@@ -8,7 +8,7 @@ from corral.kafka.security.acl_matching import entry_problem
 from corral.kafka.security.acls import EVERYTHING, Operation, PatternType, Permission, ResourceType, title
 from corral.ops.declarations.model import MECHANISM
 from corral.ops.declarations.plan import Action, Change, some_names
-from corral.ops.declarations.strimzi import QUOTAS, RESOURCE_TYPES, TOPIC_NAME
+from corral.ops.declarations.strimzi import QUOTAS, RESOURCE_TYPES, TLS_PREFIX, TOPIC_NAME
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -59,12 +59,13 @@ class UserPlanner:
         self._mechanisms = state.mechanisms or {}
         self._acls = state.acls_by_user()
         self._quotas = state.quotas_by_user()
+        self._without_password: list[str] = []
         self._cluster_lines: list[int] = []
         """The indexes of the lines that change ACLs for the cluster."""
 
     def run(self, logins: Mapping[str, bool]) -> None:
         """``logins`` tells whether users have their declared password, as far as that is known."""
-        plan, users = self._plan, self._declared.users
+        users = self._declared.users
         for user in users.values():
             self._plan_password(user, logins.get(user.name))
             self._plan_acls(user)
@@ -72,6 +73,26 @@ class UserPlanner:
         if "users" in self._policy.prunes:
             self._plan_deletions()
         self._check_access()
+        self._add_notes()
+
+    def _add_notes(self) -> None:
+        plan, users = self._plan, self._declared.users
+        if self._without_password:
+            plan.notes.append(
+                f"no password is given for these users, so theirs stay: {some_names(self._without_password)}"
+            )
+        others = (name.removeprefix(TLS_PREFIX) if user.uses_tls else TLS_PREFIX + name for name, user in users.items())
+        stale = [
+            name
+            for name in others
+            if name not in users
+            and (name in self._mechanisms or name in self._acls)
+            and "users" not in self._policy.prunes
+        ]
+        if stale:
+            plan.notes.append(
+                f"users keep the password or ACLs of their other type of login until --prune users: {some_names(stale)}"
+            )
         if with_tls := [name for name, user in users.items() if user.uses_tls]:
             plan.notes.append(f"TLS users get only ACLs and quotas, and no certificate: {some_names(with_tls)}")
         if plan.unverified_passwords:
@@ -95,8 +116,10 @@ class UserPlanner:
                 self._plan_extra_password(name)
         elif self._state.mechanisms is None:
             plan.refusals.append(user.problem("these brokers cannot store SCRAM passwords on request", key.source))
-        elif exists and (is_same or self._policy.keeps_passwords or (password is None and not key.is_explicit)):
+        elif exists and (is_same or self._policy.keeps_passwords):
             return
+        elif exists and password is None and not key.is_explicit:
+            self._without_password.append(name)
         elif password is None:
             (plan.errors if exists else plan.refusals).append(
                 user.problem(self._declared.missing_passwords[name], key.source)

@@ -1,0 +1,172 @@
+"""``corral apply`` and ``corral export`` against Corral's brokers."""
+
+import json
+
+import click
+import pytest
+
+from corral.cli.messaging import apply
+from corral.ops.declarations import checksums
+from corral.testing import Broker, Cluster, Server
+from tests.support.cli.declarations import SECURED, Commands, acl, as_yaml, check_life, secret, topic, user
+from tests.support.interop.kafka_brokers import CORRAL, KafkaBroker
+from tests.support.waiting import wait_until
+
+
+@pytest.fixture(scope="module")
+def shared_broker():
+    with Broker() as broker:
+        yield broker
+
+
+@pytest.fixture
+def broker(shared_broker):
+    shared_broker.clear()
+    return shared_broker
+
+
+@pytest.fixture
+def admin(broker, tmp_path):
+    return Commands(broker.address, tmp_path)
+
+
+@pytest.mark.slow
+def test_life_of_declarations(tmp_path):
+    with Server() as zookeeper:
+        broker = KafkaBroker(CORRAL, zookeeper.address, tmp_path, **SECURED)
+        logins = broker.add_listener("USERS")
+        with broker:
+            check_life(Commands(broker.address, tmp_path), logins)
+
+
+def test_a_second_run_sends_no_change(broker, admin):
+    declared = as_yaml(
+        topic("a", partitions=2, config={"preallocate": "False"}), user("u", login=None, requestPercentage=5)
+    )
+    assert [row["action"] for row in _json(admin.run("apply - --json", input=declared))] == ["add", "add"]
+    requests = ("CreateTopics", "CreatePartitions", "IncrementalAlterConfigs", "AlterClientQuotas")
+    for request in requests:
+        broker.fail_next(request, error="POLICY_VIOLATION")
+    assert admin.run("apply -", input=declared) == "Nothing to change.\n"
+    assert broker.failures_left() == dict.fromkeys(requests, 1)
+
+
+def _json(output):
+    return [json.loads(line) for line in output.splitlines() if line.startswith("{")]
+
+
+def test_the_question_at_a_terminal(broker, admin, monkeypatch):
+    monkeypatch.setattr(apply, "is_interactive", lambda: True)
+    broker.create_topic("old")
+    assert "- topic old: delete" in admin.apply(topic("new"), flags="--prune topics", input="n\n", status=1)
+    assert list(broker.topics()) == ["old"]
+
+    with monkeypatch.context() as meanwhile:
+        meanwhile.setattr(click, "confirm", lambda *_, **__: broker.create_topic("unseen"))
+        assert "no longer as the plan found it" in admin.apply(topic("new"), flags="--prune topics", status=1)
+    assert list(broker.topics()) == ["old", "unseen"]
+
+    admin.apply(topic("new"), flags="--prune topics", input="y\n")
+    assert list(broker.topics()) == ["new"]
+
+
+def test_a_failure_halfway_deletes_nothing_and_the_next_run_continues(broker, admin):
+    broker.create_topic("old")
+    broker.fail_next("AlterUserScramCredentials", error="POLICY_VIOLATION")
+    declared = (topic("new"), user("halfway"), secret("halfway", "hunter2"))
+    output = admin.apply(*declared, flags="--prune topics --yes", status=1)
+    assert "Creating topics: 1 of 1\nSetting passwords: 0 of 1\nError: halfway: " in output
+    assert "run the command again" in output
+    assert list(broker.topics()) == ["new", "old"]
+    assert "2 changes made" in admin.apply(*declared, flags="--prune topics --yes")
+    assert list(broker.topics()) == ["new"]
+
+
+def test_passwords_that_cannot_be_compared_are_not_called_equal(admin):
+    declared = (user("unverified"), secret("unverified", "hunter2"))
+    admin.apply(*declared)
+    assert "passwords cannot be compared" in admin.apply(*declared, flags="--check", status=3)
+    assert "Setting passwords: 1 of 1" in admin.apply(*declared)
+    assert admin.apply(*declared, flags="--keep-passwords") == "Nothing to change.\n"
+
+
+def test_many_passwords_are_compared_by_their_checksum(admin, monkeypatch):
+    """This broker takes no logins, so nothing else can show that a password is the same."""
+    monkeypatch.setattr(checksums, "_GROUPS", 1)
+    users = [user(f"many-{number}") for number in range(8)]
+    first, rotated = ([secret(f"many-{n}", f"{n or start}") for n in range(8)] for start in ("first", "rotated"))
+    admin.apply(*users, *first)
+    assert admin.apply(*users, *first) == "Nothing to change.\n"
+    admin.apply(*users, *rotated, flags="--check", status=3)
+    admin.apply(*users, *rotated)
+    admin.apply(*users, *rotated, flags="--check")
+    admin.run("user create many-3 --iterations 4096", env={"CORRAL_PASSWORD": "by hand"})
+    wait_until(lambda: {"user": "many-3", "mechanism": "SCRAM-SHA-512", "iterations": 4096} in admin.rows("user list"))
+    admin.apply(*users, *rotated, flags="--check", status=3)
+    assert not checksums.checksum_groups({f"user-{number}": str(number % 7) for number in range(100)})
+
+
+def test_a_user_without_a_secret_or_with_another_login_keeps_its_password(admin):
+    admin.apply(user("moved"), secret("moved", "hunter2"))
+    assert "so theirs stay: moved" in admin.apply(user("moved"))
+    assert "until --prune users: moved" in admin.apply(user("moved", login="tls"))
+    assert "the password is not declared" in admin.apply(user("moved", login=None), flags="--check", status=1)
+    assert "1 change made" in admin.apply(user("moved", login=None), flags="--prune users --keep '*' --yes")
+    assert "moved" not in admin.run("user list")
+
+
+def test_acls_are_taken_back_if_the_broker_refuses_one(tmp_path):
+    with Broker(**{key: SECURED[key] for key in ("authorizer_class_name", "super_users")}) as broker:
+        admin = Commands(broker.address, tmp_path)
+        rules = (acl("topic", "a", "Read"), acl("topic", "b", "All", type="deny"))
+        output = admin.apply(topic("a"), user("u", acl("group", "a//b", "Read"), *rules, login=None), status=1)
+        assert f"Error: {admin.line_of('- resource')}user u: allow Read on group a//b: " in output
+        assert output.endswith("nothing was changed\n")
+        wait_until(lambda: not admin.rows("acl list"))
+        assert not broker.topics()
+
+
+def test_acls_need_an_authorizer(broker, admin):
+    output = admin.apply(topic("a"), user("u", acl("topic", "a", "Read"), login="tls"), status=1)
+    assert f"{admin.line_of('- resource')}user CN=u: the cluster has no authorizer" in output
+    assert not broker.topics()
+
+
+def test_a_failed_check_is_not_drift(broker, admin):
+    assert "partitions must be a whole number" in admin.apply(topic("a", partitions=0), flags="--check", status=3)
+    broker.fail_next("DescribeClientQuotas", error="CLUSTER_AUTHORIZATION_FAILED")
+    assert "cannot read the quotas" in admin.apply(user("u", login=None), flags="--check", status=3)
+    admin.apply(topic("a"), flags="--check --yes", status=2)
+    admin.apply(topic("a"), flags="--prune everything", status=2)
+    admin.apply(topic("a"), flags="--keep a", status=2)
+
+
+def test_the_topics_of_brokers_and_reassignments_are_left_to_them(broker, admin):
+    offsets = topic("offsets", topicName="__consumer_offsets", partitions=50)
+    assert "the brokers create it" in admin.apply(offsets)
+    broker.create_topic("a", leader_replication_throttled_replicas="0:0")
+    admin.run("group seek g --topic a --to beginning")
+    assert "would not find what they have stored" in admin.apply(offsets, flags="--yes", status=1)
+    assert admin.apply(topic("a"), flags="--prune settings,topics") == "Nothing to change.\n"
+
+
+@pytest.mark.slow
+def test_replicas_change_with_their_minimum(tmp_path):
+    def orders(replicas):
+        return topic("orders", partitions=2, replicas=replicas, config={"min.insync.replicas": min(replicas, 2)})
+
+    def replicas():
+        return [len(row["in_sync"]) for row in admin.rows("topic describe orders")[1:]]
+
+    with Cluster(brokers=3, zookeeper_session_timeout_ms=30_000, replica_lag_time_max_ms=30_000) as cluster:
+        admin = Commands(cluster.address, tmp_path)
+        admin.apply(orders(1))
+        admin.run("topic produce orders", input="kept\n")
+        output = admin.apply(orders(3), flags="--throttle 10000000")
+        assert output.index("Changing the replicas") < output.index("Changing settings")
+        wait_until(lambda: replicas() == [3, 3])
+        assert "copies of its records are deleted" in admin.apply(orders(1), status=1)
+        output = admin.apply(orders(1), flags="--yes")
+        assert output.index("Changing settings") < output.index("Changing the replicas")
+        wait_until(lambda: replicas() == [1, 1])
+        assert admin.run("topic consume orders") == "kept\n"

@@ -32,10 +32,29 @@ static uint32_t by_tables(Tables t, uint32_t crc, const uint8_t *data, size_t si
     return crc;
 }
 
+/* Each processor defines `FOR_CRC`, `crc32c_word`, `crc32c_byte` and `detect_instructions`. Only the functions with
+ * such an attribute may contain the instructions, so the module also runs on a processor that lacks them. */
+static bool has_instruction;
+
+static inline uint64_t word_at(const uint8_t *data) {
+    uint64_t word;
+    memcpy(&word, data, sizeof word);
+    return word;
+}
+
 #if defined(__x86_64__)
 #include <immintrin.h>
 
-static bool has_instruction, has_products;
+#define FOR_CRC __attribute__((target("sse4.2")))
+#define crc32c_word _mm_crc32_u64
+#define crc32c_byte _mm_crc32_u8
+
+static bool has_products;
+
+static void detect_instructions(void) {
+    has_instruction = __builtin_cpu_supports("sse4.2");
+    has_products = __builtin_cpu_supports("sse4.1") && __builtin_cpu_supports("pclmul");
+}
 
 enum { BLOCK_BYTES = 64 };
 
@@ -72,7 +91,45 @@ FOR_PRODUCTS static uint32_t by_products(uint32_t crc, const uint8_t *data, size
     return (uint32_t)_mm_extract_epi32(_mm_xor_si128(a, _mm_clmulepi64_si128(b, polynomial, 0x00)), 1);
 }
 
-/* The instruction takes three cycles, but a new one can begin in each. So three lanes are computed side by side. */
+#elif defined(__AARCH64EL__)
+#ifdef __linux__
+#include <sys/auxv.h>
+#endif
+
+/* Before version 16, clang's <arm_acle.h> has these only if the whole file is compiled for them. */
+#ifdef __clang__
+#define FOR_CRC __attribute__((target("crc")))
+#define crc32_word __builtin_arm_crc32d
+#define crc32_byte __builtin_arm_crc32b
+#define crc32c_word __builtin_arm_crc32cd
+#define crc32c_byte __builtin_arm_crc32cb
+#else
+#include <arm_acle.h>
+#define FOR_CRC __attribute__((target("+crc")))
+#define crc32_word __crc32d
+#define crc32_byte __crc32b
+#define crc32c_word __crc32cd
+#define crc32c_byte __crc32cb
+#endif
+
+/* They are optional in Armv8.0. Each processor of Apple has them, and its compiler says so. */
+static void detect_instructions(void) {
+#if defined(__ARM_FEATURE_CRC32)
+    has_instruction = true;
+#elif defined(__linux__)
+    has_instruction = getauxval(AT_HWCAP) & HWCAP_CRC32;
+#endif
+}
+
+FOR_CRC static uint32_t crc32_by_instruction(uint32_t crc, const uint8_t *data, size_t size) {
+    for (; size >= 8; data += 8, size -= 8) crc = crc32_word(crc, word_at(data));
+    while (size--) crc = crc32_byte(crc, *data++);
+    return crc;
+}
+#endif
+
+#ifdef FOR_CRC
+/* The instruction takes up to three cycles, but a new one can begin in each. So three lanes are computed at once. */
 enum { LANE_BYTES = 512 };
 
 /* What each byte of a CRC-32C becomes after a lane of zeros. A CRC is linear, so the lanes can then be added. */
@@ -93,33 +150,27 @@ static inline uint64_t skip_lane(uint64_t crc) {
            after_lane[3][crc >> 24];
 }
 
-static inline uint64_t word_at(const uint8_t *data) {
-    uint64_t word;
-    memcpy(&word, data, sizeof word);
-    return word;
-}
-
-__attribute__((target("sse4.2"))) static uint32_t by_instruction(uint32_t crc, const uint8_t *data, size_t size) {
+FOR_CRC static uint32_t crc32c_by_instruction(uint32_t crc, const uint8_t *data, size_t size) {
     uint64_t value = crc;
     for (; size >= 3 * LANE_BYTES; data += 3 * LANE_BYTES, size -= 3 * LANE_BYTES) {
         uint64_t second = 0, third = 0;
         for (const uint8_t *at = data; at < data + LANE_BYTES; at += 8) {
-            value = _mm_crc32_u64(value, word_at(at));
-            second = _mm_crc32_u64(second, word_at(at + LANE_BYTES));
-            third = _mm_crc32_u64(third, word_at(at + 2 * LANE_BYTES));
+            value = crc32c_word(value, word_at(at));
+            second = crc32c_word(second, word_at(at + LANE_BYTES));
+            third = crc32c_word(third, word_at(at + 2 * LANE_BYTES));
         }
         value = skip_lane(skip_lane(value) ^ second) ^ third;
     }
-    for (; size >= 8; data += 8, size -= 8) value = _mm_crc32_u64(value, word_at(data));
+    for (; size >= 8; data += 8, size -= 8) value = crc32c_word(value, word_at(data));
     crc = (uint32_t)value;
-    while (size--) crc = _mm_crc32_u8(crc, *data++);
+    while (size--) crc = crc32c_byte(crc, *data++);
     return crc;
 }
 #endif
 
 static uint32_t continue_crc32c(uint32_t crc, const uint8_t *data, size_t size) {
-#if defined(__x86_64__)
-    if (has_instruction) return ~by_instruction(~crc, data, size);
+#ifdef FOR_CRC
+    if (has_instruction) return ~crc32c_by_instruction(~crc, data, size);
 #endif
     return ~by_tables(for_crc32c, ~crc, data, size);
 }
@@ -133,6 +184,11 @@ int extend_crc32(const uint8_t *data, size_t size, uint32_t *crc) {
         *crc = ~by_products(~*crc, data, whole);
         data += whole;
         size -= whole;
+    }
+#elif defined(__AARCH64EL__)
+    if (has_instruction) {
+        *crc = ~crc32_by_instruction(~*crc, data, size);
+        return 0;
     }
 #endif
     if (size < LONG_DATA) {
@@ -173,10 +229,7 @@ static PyObject *extend_crc32c(PyObject *module, PyObject *args) {
 
 static PyObject *has_crc32c_instruction(PyObject *module, PyObject *unused) {
     (void)module, (void)unused;
-#if defined(__x86_64__)
-    if (has_instruction) Py_RETURN_TRUE;
-#endif
-    Py_RETURN_FALSE;
+    return PyBool_FromLong(has_instruction);
 }
 
 static PyMethodDef methods[] = {
@@ -190,10 +243,11 @@ int add_checksums(PyObject *module) { return PyModule_AddFunctions(module, metho
 int prepare_checksums(void) {
     fill(for_crc32, 0xEDB88320u);
     fill(for_crc32c, 0x82F63B78u);
-#if defined(__x86_64__)
+#ifdef FOR_CRC
     fill_after_lane();
-    has_instruction = __builtin_cpu_supports("sse4.2");
-    has_products = __builtin_cpu_supports("sse4.1") && __builtin_cpu_supports("pclmul");
+    /* For tests, because processors without the instructions are rare. */
+    const char *wanted = getenv("CORRAL_CRC");
+    if (!wanted || strcmp(wanted, "tables")) detect_instructions();
 #endif
     PyObject *checksums = PyImport_ImportModule("corral.jute.checksums");
     if (!checksums) return -1;

@@ -4,6 +4,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <pthread.h>
+#include <stdatomic.h>
 #include <string.h>
 #include <time.h>
 #include <unistd.h>
@@ -14,7 +15,8 @@ typedef struct {
     pthread_mutex_t mutex;
     pthread_cond_t changed;
     int ends[2]; /* a pipe: a byte in it says that the write is done */
-    bool is_ending, is_abandoned, has_work, is_done;
+    bool is_ending, is_abandoned, has_work;
+    atomic_bool is_done; /* It publishes the outcome to `result`, which takes no lock. */
     int descriptor;
     const uint8_t *data;
     size_t size;
@@ -39,10 +41,13 @@ static int64_t now_us(void) {
     return (int64_t)now.tv_sec * 1000000 + now.tv_nsec / 1000;
 }
 
+/* `FileSystem.sync_data` */
 static int sync_file(int descriptor) {
 #ifdef F_FULLFSYNC
-    if (fcntl(descriptor, F_FULLFSYNC) == 0) return 0;
-    return fsync(descriptor);
+    if (fcntl(descriptor, F_FULLFSYNC) != -1) return 0;
+    /* After any other error, a second sync could succeed although the data is lost. */
+    bool is_unsupported = errno == EINVAL || errno == ENOTSUP || errno == EOPNOTSUPP || errno == ENOTTY;
+    return is_unsupported ? fsync(descriptor) : -1;
 #else
     return fdatasync(descriptor);
 #endif
@@ -196,7 +201,7 @@ static PyObject *result(DiskThread *self, PyObject *unused) {
     (void)unused;
     Work *work = self->work;
     char byte;
-    if (!work || read(work->ends[0], &byte, 1) != 1) {
+    if (!work || read(work->ends[0], &byte, 1) != 1 || !work->is_done) {
         PyErr_SetString(PyExc_RuntimeError, "there is no result");
         return NULL;
     }

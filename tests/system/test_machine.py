@@ -6,7 +6,10 @@ import errno
 import fcntl
 import logging
 import os
+import socket
+import ssl
 import struct
+import sys
 from pathlib import Path
 
 import pytest
@@ -14,6 +17,9 @@ import pytest
 from corral.system.disk import filesystem
 from corral.system.disk.filesystem import REAL, sync_path
 from corral.system.disk.kernel_sync import KernelSync
+from corral.system.disk.lock import DirectoryLock
+from corral.system.errors import DirectoryInUseError
+from corral.system.tls.transport import shake_hands
 
 FULL_SYNC = 51
 """F_FULLFSYNC of macOS."""
@@ -49,6 +55,27 @@ def test_on_macos_a_network_file_system_is_synced_as_far_as_it_can(
     REAL.sync_data(descriptor)
     REAL.close(descriptor)
     assert synced == ["fsync"]
+
+
+def test_on_macos_a_broker_is_not_kept_out_by_its_own_lock(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def conflict(descriptor: int, operation: int) -> None:
+        raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
+
+    monkeypatch.setattr(sys, "platform", "darwin")
+    monkeypatch.setattr(fcntl, "lockf", conflict)
+    with DirectoryLock(tmp_path, keeps_out_java=True), pytest.raises(DirectoryInUseError):
+        DirectoryLock(tmp_path, keeps_out_java=True)
+
+
+async def test_on_macos_a_reset_before_the_handshake_closes_the_socket() -> None:
+    class Reset(socket.socket):
+        def setsockopt(self, *arguments: object) -> None:
+            raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
+
+    with Reset() as connected:
+        with pytest.raises(ConnectionResetError):
+            await shake_hands(connected, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), 30)
+        assert connected.fileno() == -1
 
 
 def fail_fsync(monkeypatch: pytest.MonkeyPatch, number: int) -> None:

@@ -43,6 +43,19 @@ def test_logs_are_found_again_after_a_clean_stop_and_after_a_crash(tmp_path: Pat
     manager.close()
 
 
+@pytest.mark.parametrize("is_new", [True, False])
+def test_where_case_is_ignored_a_topic_does_not_take_the_log_of_another(tmp_path: Path, is_new: bool) -> None:
+    manager = opened(tmp_path)
+    manager.get_or_create("Orders", 0, TOPIC_ID, is_new=True).append(batch(b"a"), leader_epoch=0, now_ms=0)
+    (tmp_path / "orders-0").symlink_to("Orders-0")
+    with pytest.raises(StorageError, match="does not tell the name from Orders-0"):
+        manager.get_or_create("orders", 0, bytes(15) + b"1", is_new=is_new)
+    (tmp_path / "orders-0").unlink()
+    assert everything(manager.get_or_create("orders", 0, bytes(15) + b"1", is_new=True)) == []
+    assert everything(manager.get_or_create("Orders", 0, TOPIC_ID)) == [(0, b"a")]
+    manager.close()
+
+
 def test_a_directory_belongs_to_one_broker_at_a_time(tmp_path: Path) -> None:
     manager = opened(tmp_path)
     with pytest.raises(DirectoryInUseError):

@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import sys
 from pathlib import Path
 from types import TracebackType
 from typing import Final, Self
@@ -40,7 +41,8 @@ class DirectoryLock:
             raise _explain(error, directory, path) from error
         try:
             fcntl.flock(self._descriptor, (fcntl.LOCK_SH if is_shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
-            if keeps_out_java:
+            # On macOS and the BSDs, each kind of lock excludes the other, even within one process.
+            if keeps_out_java and sys.platform == "linux":
                 fcntl.lockf(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except (BlockingIOError, PermissionError):
             holder = _read_holder(self._descriptor)

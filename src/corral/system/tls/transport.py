@@ -42,10 +42,11 @@ async def shake_hands(connected: socket.socket, context: ssl.SSLContext, limit_s
 
     Raises ssl.SSLError, after the client was told the reason, and other kinds of OSError.
     """
-    if connected.family != socket.AF_UNIX:
-        # Otherwise the end of a long answer waits for the acknowledgement of the rest, which clients put off by 40 ms.
-        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     try:
+        if connected.family != socket.AF_UNIX:
+            # Otherwise the end of a long response waits for an acknowledgement, which clients put off by 40 ms.
+            # On macOS, setting an option fails after a reset.
+            connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         # Given a connection that the client has reset, wrap_socket raises and leaves the socket open (gh-113280).
         peer = connected.getpeername()
     except OSError:

@@ -382,6 +382,7 @@ class LogManager:
             if directory.failure is not None or not path.exists():
                 continue
             with self._using(directory, path):
+                _refuse_other_case(path)
                 if is_new:
                     aside = path.with_name(marked_name(key, STRAY))
                     self._filesystem.rename(path, aside)
@@ -640,3 +641,14 @@ class LogManager:
 def topic_id_of(opened: PartitionLog) -> bytes | None:
     """The id of the topic that a log belongs to; None for a log from before Kafka 2.8. Raises StorageError."""
     return read_topic_id(opened.directory / PARTITION_METADATA)
+
+
+def _refuse_other_case(path: Path) -> None:
+    """Raise StorageError if a name leads to the log of another topic. By default, macOS ignores the case of names."""
+    for other in path.parent.iterdir():
+        if other.name != path.name and other.name.lower() == path.name.lower() and other.samefile(path):
+            raise StorageError(
+                f"this file system does not tell the name from {other.name}. Delete the new topic, and choose a name "
+                "that differs in more than case",
+                path,
+            )

@@ -13,6 +13,7 @@ import re
 import socket
 import ssl
 import struct
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.system.host import Machine
@@ -290,7 +291,8 @@ class ElectionLinks:
         # The peer may have sent its vote and left. The vote is still read.
         if not writer.is_closing():
             if self._keepalive:
-                writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+                with suppress(OSError):  # On macOS it fails after a reset.
+                    writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             self._limit_silence(writer)
         newest = self._newest.get(sid)
         if newest is not None:

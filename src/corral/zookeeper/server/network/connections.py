@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import socket
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from corral.system.disk.open_files import is_reserved
@@ -74,7 +75,8 @@ class Connections:
             )
             self._refuse(connection)
         elif connected is not None and self._config.client_tcp_keepalive:
-            connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            with suppress(OSError):  # On macOS it fails after a reset, which the first read then reports.
+                connected.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
 
     def adopt(self, connection: Connection) -> None:
         """Take a connection that an earlier server has admitted."""

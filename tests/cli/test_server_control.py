@@ -10,6 +10,7 @@ import socket
 import sys
 import time
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -276,6 +277,34 @@ def test_stop_waits_and_gives_up(make: Make, capsys: pytest.CaptureFixture[str])
     assert time.monotonic() - started >= 0.2
     assert "NOT STOPPED YET" in capsys.readouterr().out
     assert program.pid_file.is_held()
+
+
+def test_a_suspended_server_is_stopped(make: Make) -> None:
+    program = make(f"import signal, sys; signal.signal(signal.SIGTERM, lambda *_: sys.exit())\n{ANSWERING}")
+    assert start_program(program) == 0
+    os.kill(program.pid_file.number(), signal.SIGSTOP)
+    os.waitpid(program.pid_file.number(), os.WUNTRACED)
+    assert stop_program(program.pid_file, 60) == 0
+
+
+@pytest.mark.parametrize("changed", ["zoo.cfg", "keys.pem"])
+def test_the_start_is_reported_until_a_file_changes(make: Make, tmp_path: Path, changed: str) -> None:
+    (tmp_path / "keys.pem").touch()
+    (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\nssl.keyStore.location={tmp_path}/keys.pem\n")
+    program = replace(make(), configuration=tmp_path / "zoo.cfg")
+    assert program.status().started_ns is None
+    assert start_program(program) == 0
+
+    def is_newer(file: Path, other: Path) -> bool:
+        """File times advance in steps of some milliseconds."""
+        file.touch()
+        return file.stat().st_mtime_ns > other.stat().st_ctime_ns
+
+    wait_until(lambda: is_newer(program.pid_file.path, tmp_path / "zoo.cfg"), "the start is later")
+    assert program.status().started_ns == program.pid_file.path.stat().st_mtime_ns
+    wait_until(lambda: is_newer(tmp_path / changed, program.pid_file.path), "the change is later")
+    os.utime(tmp_path / changed, (0, 0))
+    assert program.status().started_ns is None
 
 
 def test_a_server_that_was_killed_is_not_running(make: Make) -> None:

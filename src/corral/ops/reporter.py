@@ -1,7 +1,12 @@
 """Progress messages of operations that take a while."""
 
-from collections.abc import Callable
-from typing import NamedTuple
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Final, NamedTuple
+
+REMINDER_S: Final = 30.0
 
 
 class Reporter(NamedTuple):
@@ -14,3 +19,21 @@ class Reporter(NamedTuple):
 def counted(count: int, noun: str) -> str:
     """A number with a noun that has a regular plural."""
     return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
+@contextmanager
+def reminding(remind: Callable[[float], None]) -> Iterator[None]:
+    """While a long block runs, a thread calls ``remind`` now and then with the seconds that have passed."""
+    ended, begun_s = threading.Event(), time.monotonic()
+
+    def run() -> None:
+        while not ended.wait(REMINDER_S):
+            remind(time.monotonic() - begun_s)
+
+    thread = threading.Thread(target=run, name="reminder", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join()

@@ -13,21 +13,30 @@ import click
 from corral.cli.advice import complete_advice
 from corral.cli.clusters import scaling
 from corral.cli.clusters.member_table import print_members, print_quorum
-from corral.cli.clusters.options import checked_target, listen_options, remote_options, target_argument
+from corral.cli.clusters.options import (
+    all_option,
+    checked_target,
+    listen_options,
+    remote_options,
+    roll,
+    target_argument,
+)
 from corral.cli.clusters.verify import verify
 from corral.cli.combinations import given_options
 from corral.cli.messaging.cluster import Cluster, cluster_options, explain_errors
 from corral.cli.output import TERMINAL, print_json, print_rows
+from corral.cli.servers.server_options import wait_option
 from corral.ops.cluster.broker_access import own_access
 from corral.ops.cluster.brokers import await_sync, describe_members, restart_brokers, servers_and_brokers
 from corral.ops.cluster.cluster_files import cluster_configurations, write_cluster, write_nodes
-from corral.ops.cluster.control import ask_all, restart_in_turn, start_all, stop_all
+from corral.ops.cluster.control import EARLIER_LIMIT_S, SERVICE_LIMIT_S, ask_all, restart_in_turn, start_all, stop_all
 from corral.ops.cluster.ensemble_files import PORTS_PER_MEMBER, ports_of_members
 from corral.ops.cluster.inspection import inspect_cluster
 from corral.ops.cluster.members import Remote, members_of
 from corral.ops.cluster.ports import choose_ports, explain_listen_errors
 from corral.ops.cluster.remote_files import plan_files, write_remotely
 from corral.ops.cluster.report import BROKER_COLUMNS, NO_BROKER_RESPONDS, Condition
+from corral.ops.cluster.rollout import Rollout
 from corral.ops.cluster.targets import own_configuration
 from corral.ops.processes.broker_arguments import BrokerArguments
 from corral.ops.processes.file_kinds import is_broker_file
@@ -38,8 +47,6 @@ from corral.system.quorum_view import QuorumView
 
 DEFAULT_SIZE: Final = 3
 """Brokers and servers. Two of three suffice."""
-SYNC_LIMIT_S: Final = 60.0
-"""How long ``start`` waits until all replicas are in sync."""
 _CREDENTIALS: Final = "--command-config -X"
 
 
@@ -183,28 +190,30 @@ def init_remotely(
 
 @cluster.command()
 @target_argument
+@wait_option
 @remote_options
-def start(target: Path, remote: Remote) -> None:
+def start(target: Path, wait_s: float | None, remote: Remote) -> None:
     """Start everything that does not run yet in the background, and wait until all replicas are in sync.
 
     The exit status is 0 if they are. If something cannot be started, the command does not wait.
     """
     servers, brokers = servers_and_brokers(target, remote)
     # Brokers can start as soon as a majority of the servers runs.
-    is_complete = not servers or start_all(TERMINAL, servers)
-    is_complete = start_all(TERMINAL, brokers) and is_complete
-    sys.exit(0 if is_complete and await_sync(TERMINAL, brokers, SYNC_LIMIT_S) else 1)
+    is_complete = not servers or start_all(TERMINAL, servers, wait_s)
+    is_complete = start_all(TERMINAL, brokers, wait_s) and is_complete
+    sys.exit(0 if is_complete and await_sync(TERMINAL, brokers, wait_s or SERVICE_LIMIT_S) else 1)
 
 
 @cluster.command()
 @target_argument
+@wait_option
 @remote_options
-def stop(target: Path, remote: Remote) -> None:
+def stop(target: Path, wait_s: float | None, remote: Remote) -> None:
     """Stop all brokers, and then the coordination service."""
     servers, brokers = servers_and_brokers(target, remote)
-    is_complete = stop_all(TERMINAL, brokers)
+    is_complete = stop_all(TERMINAL, brokers, wait_s)
     # The brokers hand over to it what they know, so it must not end before them.
-    is_complete = (not servers or stop_all(TERMINAL, servers)) and is_complete
+    is_complete = (not servers or stop_all(TERMINAL, servers, wait_s)) and is_complete
     sys.exit(0 if is_complete else 1)
 
 
@@ -217,21 +226,29 @@ def stop(target: Path, remote: Remote) -> None:
     default=600.0,
     show_default=True,
     metavar="SECONDS",
-    help="How long to wait until the replicas of a broker are in sync again.",
+    help="How long each step may take: a stop, a start, replicas catching up. A process gets at least 60.",
 )
+@all_option
 @remote_options
-def restart(target: Path, patience_s: float, remote: Remote) -> None:
+def restart(target: Path, patience_s: float, is_new: bool, remote: Remote) -> None:
     """Restart one broker after the other, and then the coordination service. Clients continue to work.
 
     The next broker is only restarted once all replicas of all partitions are in sync again, and `corral safe-to-stop`
-    allows it. A broker hands over its partitions before it stops.
+    allows it. A broker hands over its partitions before it stops. After a failure or Ctrl-C, the same command
+    continues.
     """
     servers, brokers = servers_and_brokers(target, remote)
-    # No broker may stop while the coordination service has no quorum.
-    if servers and not any(health.mode for health in ask_all(servers)):
-        sys.exit(0 if restart_in_turn(TERMINAL, servers) and restart_brokers(TERMINAL, brokers, patience_s) else 1)
-    is_complete = restart_brokers(TERMINAL, brokers, patience_s)
-    sys.exit(0 if is_complete and (not servers or restart_in_turn(TERMINAL, servers)) else 1)
+
+    def restart_all(rollout: Rollout) -> bool:
+        def restart_servers() -> bool:
+            return not servers or restart_in_turn(TERMINAL, servers, rollout, max(patience_s, EARLIER_LIMIT_S))
+
+        # No broker may stop while the coordination service has no quorum.
+        if servers and not any(health.mode for health in ask_all(servers)):
+            return restart_servers() and restart_brokers(TERMINAL, brokers, rollout, patience_s)
+        return restart_brokers(TERMINAL, brokers, rollout, patience_s) and restart_servers()
+
+    roll(target, restart_all, is_new=is_new)
 
 
 @cluster.command()

@@ -11,10 +11,11 @@ import click
 
 from corral.cli.clusters.member_table import print_members, print_quorum
 from corral.cli.clusters.move_leader import move_leader
-from corral.cli.clusters.options import listen_options, remote_options, target_argument
+from corral.cli.clusters.options import all_option, listen_options, remote_options, roll, target_argument
 from corral.cli.confirmation import confirm, yes_option
 from corral.cli.options import existing_file
 from corral.cli.output import TERMINAL
+from corral.cli.servers.server_options import wait_option
 from corral.ops.cluster.control import ask_all, member_as_json, quorum_of, restart_in_turn, start_all, stop_all
 from corral.ops.cluster.ensemble_files import PORTS_PER_MEMBER, ports_of_members, write_files
 from corral.ops.cluster.members import Remote, members_of
@@ -56,21 +57,23 @@ def init(directory: Path, servers: int, observers: int, host: str, base_port: in
 
 @ensemble.command()
 @target_argument
+@wait_option
 @remote_options
-def start(target: Path, remote: Remote) -> None:
+def start(target: Path, wait_s: float | None, remote: Remote) -> None:
     """Start all servers that do not run yet in the background, and wait until all serve clients.
 
     The exit status is 0 if they do.
     """
-    sys.exit(0 if start_all(TERMINAL, members_of(target, remote)) else 1)
+    sys.exit(0 if start_all(TERMINAL, members_of(target, remote), wait_s) else 1)
 
 
 @ensemble.command()
 @target_argument
+@wait_option
 @remote_options
-def stop(target: Path, remote: Remote) -> None:
+def stop(target: Path, wait_s: float | None, remote: Remote) -> None:
     """Stop all servers."""
-    sys.exit(0 if stop_all(TERMINAL, members_of(target, remote)) else 1)
+    sys.exit(0 if stop_all(TERMINAL, members_of(target, remote), wait_s) else 1)
 
 
 @ensemble.command()
@@ -91,10 +94,16 @@ def status(target: Path, remote: Remote, wants_json: bool) -> None:
 
 @ensemble.command()
 @target_argument
+@wait_option
+@all_option
 @remote_options
-def restart(target: Path, remote: Remote) -> None:
-    """Restart the servers one after the other, each once `corral safe-to-stop` allows it. The leader is last."""
-    sys.exit(0 if restart_in_turn(TERMINAL, members_of(target, remote)) else 1)
+def restart(target: Path, wait_s: float | None, is_new: bool, remote: Remote) -> None:
+    """Restart the servers one after the other, each once `corral safe-to-stop` allows it. The leader is last.
+
+    After a failure or Ctrl-C, the same command continues.
+    """
+    members = members_of(target, remote)
+    roll(target, lambda rollout: restart_in_turn(TERMINAL, members, rollout, wait_s), is_new=is_new)
 
 
 @ensemble.command("accept-loss")

@@ -2,15 +2,19 @@
 
 import functools
 import shlex
+import sys
 from collections.abc import Callable
 from pathlib import Path
+from typing import NoReturn
 
 import click
 
 from corral.cli.options import option_group
+from corral.cli.output import TERMINAL
 from corral.ops.cluster.cluster_files import cluster_configurations
 from corral.ops.cluster.ensemble_files import member_configurations
 from corral.ops.cluster.members import Remote
+from corral.ops.cluster.rollout import Rollout
 from corral.ops.cluster.targets import redirection
 
 
@@ -66,3 +70,19 @@ listen_options = option_group(
     click.option("--host", default="127.0.0.1", show_default=True, help="The address to listen on."),
     click.option("--base-port", type=click.IntRange(1, 65000), help="The first port.  [default: free ports]"),
 )
+
+
+all_option = click.option(
+    "--all", "is_new", is_flag=True, help="Also restart the servers that the last, unfinished run has restarted."
+)
+
+
+def roll(target: Path, restart: Callable[[Rollout], bool], *, is_new: bool) -> NoReturn:
+    """Run a rolling restart, and exit with its status. One that fails or is interrupted can be continued."""
+    rollout = Rollout(TERMINAL, target)
+    if is_new:
+        rollout.forget()
+    if not restart(rollout):
+        sys.exit(1)
+    rollout.forget()
+    sys.exit(0)

@@ -19,13 +19,14 @@ from corral.cli.messaging.copying import Limits, carry_out_in_turn
 from corral.cli.messaging.reassign import parse_ids, take_back
 from corral.cli.options import dry_run_option, existing_file, json_option
 from corral.cli.output import TERMINAL, print_rows, report_errors
+from corral.cli.servers.server_options import wait_option
 from corral.kafka.admin.executor import MOVES_PER_BROKER, THROTTLED_RATE
 from corral.kafka.admin.membership import await_broker, cordon, refuse_voters, uncordon, unregister_broker, used_ids
 from corral.kafka.admin.moves import elect_preferred, end_automatic_plan, moves_from
 from corral.kafka.admin.rebalancing import plan_balance, plan_drain
 from corral.kafka.admin.replicas import list_reassignments
 from corral.ops.cluster.broker_list import BrokerList
-from corral.ops.cluster.control import report, start_all
+from corral.ops.cluster.control import EARLIER_LIMIT_S, control, report, start_all
 from corral.ops.reporter import counted
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.values import LONG_MAX
@@ -224,7 +225,8 @@ def remove_broker(
         member = None if listed is None else listed.members.get(broker)
         if member is not None:
             # A lost host cannot confirm the stop. The cluster does.
-            report(TERMINAL._replace(info=cluster.notify), member, member.run("stop").lines)
+            reporter = TERMINAL._replace(info=cluster.notify)
+            report(reporter, member, control(reporter, member, "stop", max(wait_s, EARLIER_LIMIT_S)).lines)
         elif broker in proposal.survey.state.brokers:
             cluster.notify(f"Stop broker {broker} now. Waiting for at most {wait_s:g} s.")
         cluster.run(unregister_broker, broker, wait_s)
@@ -240,9 +242,16 @@ def remove_broker(
 )
 @click.option("--rack", help="Its broker.rack. Needed if the other brokers have one.")
 @click.option("--key-store", type=existing_file, help="With --on and TLS: the PEM key and certificate of a new host.")
+@wait_option
 @_target_options(is_required=True)
 def add_broker(
-    cluster: Cluster, listed: BrokerList, host: str | None, port: int | None, rack: str | None, key_store: Path | None
+    cluster: Cluster,
+    listed: BrokerList,
+    host: str | None,
+    port: int | None,
+    rack: str | None,
+    key_store: Path | None,
+    wait_s: float | None,
 ) -> None:
     """Add a broker with the settings of the others to a running cluster, and start it.
 
@@ -261,11 +270,11 @@ def add_broker(
             listed.add_here(broker, port, rack) if host is None else listed.add_on(host, broker, port, rack, key_store)
         )
     name = shlex.quote(str(target))
-    is_started = start_all(TERMINAL, [member])
+    is_started = start_all(TERMINAL, [member], wait_s)
     problem = cluster.run(await_broker, broker, _JOIN_S) if is_started else None
     if problem is not None:
         cluster.notify(f"Broker {broker} cannot be reached, so it is stopped before new topics use it: {problem}")
-        report(TERMINAL, member, member.run("stop").lines)
+        report(TERMINAL, member, control(TERMINAL, member, "stop", wait_s).lines)
     if not is_started or problem is not None:
         cluster.notify(f"Broker {broker} is in {name}. Correct its file, and then: corral cluster start {name}")
         sys.exit(1)

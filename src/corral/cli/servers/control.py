@@ -9,19 +9,21 @@ import json
 import os
 import sys
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 import click
 
 from corral.cli.advice import complete_advice, completing_errors
 from corral.cli.output import TERMINAL
-from corral.cli.servers.server_options import configuration_options
+from corral.cli.servers.server_options import configuration_options, wait_option
 from corral.ops.errors import OpsError
 from corral.ops.processes import background
 from corral.ops.processes.background import Program
 from corral.ops.processes.pidfile import PidFile
 from corral.ops.processes.programs import pid_file_of, program_of
 from corral.ops.processes.server_arguments import ServerArguments
+from corral.ops.reporter import reminding
 from corral.system.quorum_view import WITHDRAWN, Content
 from corral.system.safe_stop import STOP_WARNING, Cause, verdict_to_json
 from corral.system.settings.errors import ConfigError
@@ -81,18 +83,20 @@ def or_running_broker(args: ServerArguments) -> ServerArguments:
 
 @click.command()
 @program_options
-def start(args: ServerArguments) -> None:
+@wait_option
+def start(args: ServerArguments, wait_s: float | None) -> None:
     """Start a server in the background.
 
     It takes what `corral server` takes; its output goes to corral-server.log in the data directory or in $ZOO_LOG_DIR.
     A server.properties, or the word `broker`, starts a broker.
     """
-    sys.exit(start_program(program_of(args)))
+    sys.exit(start_program(program_of(args), wait_s))
 
 
 @click.command()
 @program_options
-def stop(args: ServerArguments) -> None:
+@wait_option
+def stop(args: ServerArguments, wait_s: float | None) -> None:
     """Stop a server in the background.
 
     Use the same arguments as for its start. They name its data directory and pid file. If the stop ends a quorum or
@@ -101,7 +105,7 @@ def stop(args: ServerArguments) -> None:
     args = or_running_broker(args)
     pid_file = pid_file_of(args, TERMINAL.error)
     _warn_if_unsafe(args)
-    sys.exit(stop_program(pid_file))
+    sys.exit(stop_program(pid_file, wait_s))
 
 
 def _warn_if_unsafe(args: ServerArguments) -> None:
@@ -147,12 +151,13 @@ def safe_to_stop(args: ServerArguments, wait_s: float, as_json: bool) -> None:
 
 @click.command()
 @program_options
-def restart(args: ServerArguments) -> None:
+@wait_option
+def restart(args: ServerArguments, wait_s: float | None) -> None:
     """Stop a server in the background, if it runs, and start it again."""
     args = or_running_broker(args)
     program = program_of(args)
     _warn_if_unsafe(args)
-    sys.exit(stop_program(program.pid_file) or start_program(program))
+    sys.exit(stop_program(program.pid_file, wait_s) or start_program(program, wait_s))
 
 
 @click.command()
@@ -167,26 +172,34 @@ def status(args: ServerArguments, as_json: bool, is_local: bool) -> None:
     sys.exit(print_status(program_of(or_running_broker(args), is_to_run=False), as_json=as_json, is_local=is_local))
 
 
-def start_program(program: Program) -> int:
+def start_program(program: Program, timeout_s: float | None = None) -> int:
     """Start a program, and print the result as zkServer.sh does. Returns the exit status."""
     click.echo("Starting corral ... ", nl=False)
     try:
-        background.start(program)
+        with reminding(_show_wait):
+            background.start(replace(program, timeout_s=timeout_s or program.timeout_s))
     except background.ControlError as error:
         return _print_failure(error)
     click.echo("STARTED")
     return 0
 
 
-def stop_program(pid_file: PidFile, timeout_s: float = background.TIMEOUT_S) -> int:
+def stop_program(pid_file: PidFile, timeout_s: float | None = None) -> int:
     """Stop a program, and print the result as zkServer.sh does. Returns the exit status."""
     click.echo("Stopping corral ... ", nl=False)
     try:
-        was_running = background.stop(pid_file, timeout_s)
+        with reminding(_show_wait):
+            was_running = background.stop(pid_file, timeout_s or background.TIMEOUT_S)
     except background.ControlError as error:
         return _print_failure(error)
     click.echo("STOPPED" if was_running else f"no server to stop (none holds {pid_file.path})")
     return 0
+
+
+def _show_wait(passed_s: float) -> None:
+    """Only a terminal shows the progress, because scripts expect the result right after the dots."""
+    if sys.stdout.isatty():
+        click.echo(f"{passed_s:.0f} s ... ", nl=False)
 
 
 def _print_failure(error: background.ControlError) -> int:

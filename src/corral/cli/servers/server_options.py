@@ -12,3 +12,12 @@ configuration_options = option_group(
     click.option("--host", metavar="ADDRESS", help="Listen on this address (clientPortAddress)."),
     bundle("args", ServerArguments),
 )
+
+
+wait_option = click.option(
+    "--wait",
+    "wait_s",
+    type=click.FloatRange(0, min_open=True),
+    metavar="SECONDS",
+    help="How long each start or stop may take, while the process lives.  [default: 600]",
+)

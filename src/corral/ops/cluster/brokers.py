@@ -9,13 +9,15 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corral.ops.cluster.cluster_files import cluster_configurations
 from corral.ops.cluster.control import (
+    EARLIER_LIMIT_S,
     ask_all,
     await_safe_stop,
     member_as_json,
     quorum_of,
     reason_not_serving,
-    report,
+    restart_member,
     restart_rank,
+    skip_restarted,
 )
 from corral.ops.cluster.members import members_of
 from corral.ops.cluster.report import IF_LOST, NO_BROKER_RESPONDS, Condition, Finding, voter_findings
@@ -27,6 +29,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from corral.ops.cluster.members import Health, Member, Remote
+    from corral.ops.cluster.rollout import Rollout
     from corral.ops.processes.server_status import ServerStatus
     from corral.ops.reporter import Reporter
 
@@ -154,7 +157,7 @@ def await_sync(reporter: Reporter, brokers: Sequence[Member], limit_s: float) ->
         time.sleep(backoff.next())
 
 
-def restart_brokers(reporter: Reporter, brokers: Sequence[Member], timeout_s: float) -> bool:
+def restart_brokers(reporter: Reporter, brokers: Sequence[Member], rollout: Rollout, timeout_s: float) -> bool:
     """Restart the brokers one after the other.
 
     Those that do not run are first, then those whose voter is not in sync. The controller is last, so that its work
@@ -166,16 +169,15 @@ def restart_brokers(reporter: Reporter, brokers: Sequence[Member], timeout_s: fl
     absent_voters = {each["voter"] for each in found["findings"] if "voter" in each}
     is_well = [bool(health.mode) and ids[n] not in absent_voters for n, health in enumerate(healths)]
     controller = found.get("controller")
-    order = sorted(range(len(brokers)), key=lambda n: (restart_rank(healths[n]), is_well[n], ids[n] == controller))
+    due = sorted(set(range(len(brokers))) - skip_restarted(reporter, brokers, healths, rollout))
+    order = sorted(due, key=lambda n: (restart_rank(healths[n]), is_well[n], ids[n] == controller))
     for done, n in enumerate(order):
         is_ready = not is_well[n] or await_sync(reporter, brokers, timeout_s)
         # A broker that was not serving may have recovered since.
         if is_ready and (healths[n].mode or brokers[n].health().mode):
             is_ready = await_safe_stop(reporter, brokers[n], brokers, timeout_s)
         if is_ready:
-            outcome = brokers[n].run("restart")
-            report(reporter, brokers[n], outcome.lines)
-            if outcome.status == 0:
+            if restart_member(reporter, brokers[n], rollout, max(timeout_s, EARLIER_LIMIT_S)):
                 continue
             done += 1
         left = ", ".join(brokers[other].name for other in order[done:])

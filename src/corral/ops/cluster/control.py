@@ -9,6 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from corral.ops.processes.background import NOT_ANSWERING_YET, TIMEOUT_S
+from corral.ops.reporter import reminding
 from corral.system.backoff import Backoff
 from corral.system.safe_stop import STOP_WARNING, Cause, Obstacle, verdict_from_json
 
@@ -16,15 +18,18 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from corral.ops.cluster.members import Health, Member, Outcome
+    from corral.ops.cluster.rollout import Rollout
     from corral.ops.reporter import Reporter
     from corral.system.quorum_view import QuorumView
 
-SERVICE_LIMIT_S: Final = 60.0
-"""How long to wait until all members serve."""
+SERVICE_LIMIT_S: Final = TIMEOUT_S
+"""How long each step may take by default. A member whose process has ended is not waited for."""
+EARLIER_LIMIT_S: Final = 60.0
+"""How long earlier releases wait for a process. They have no option for it."""
 PARTIAL_START_LIMIT_S: Final = 15.0
 """How long to wait if some members could not be started. The others may be too few to serve."""
 SILENCE_S: Final = 3.0
-"""A server that was started and does not answer for this time has ended."""
+"""A server that was started, and shows no process for this time, has ended."""
 ALREADY_RUNNING: Final = "already running as process"
 """``corral start`` prints this about a server that runs already."""
 
@@ -37,10 +42,31 @@ def report(reporter: Reporter, member: Member, lines: Sequence[str]) -> None:
         reporter.info(f"{member.name}: {line}")
 
 
-def run_on_all(reporter: Reporter, members: Sequence[Member], verb: str) -> list[Outcome]:
-    """Run a command for all members at the same time, and report the results."""
+def control(reporter: Reporter, member: Member, verb: str, wait_s: float | None = None) -> Outcome:
+    """Start, stop or restart a member. ``wait_s`` is how long its process may take for each."""
+    limit_s = TIMEOUT_S if wait_s is None else wait_s
+    begun_s = time.monotonic()
+    with reminding(lambda passed_s: report(reporter, member, [f"waiting for its {verb}, {passed_s:.0f} s so far"])):
+        if limit_s == TIMEOUT_S:
+            outcome = member.run(verb, 2 * limit_s)
+        else:
+            outcome = member.run(f"{verb} --wait {limit_s:g}", 2 * limit_s)
+            if any("No such option" in line for line in outcome.lines):
+                outcome = member.run(verb, 2 * EARLIER_LIMIT_S)
+        # A host with an earlier release gives up too soon.
+        if any(NOT_ANSWERING_YET in line for line in outcome.lines):
+            backoff = Backoff.up_to(1.0, timeout_s=begun_s + limit_s - time.monotonic())
+            while not backoff.expired and (status := member.health().status) is not None and status.is_alive:
+                if status.mode is not None:
+                    return outcome._replace(status=0, lines=["STARTED"])
+                time.sleep(backoff.next())
+    return outcome
+
+
+def run_on_all(reporter: Reporter, members: Sequence[Member], verb: str, wait_s: float | None) -> list[Outcome]:
+    """Start or stop all members at the same time, and report the results."""
     with ThreadPoolExecutor(len(members)) as pool:
-        outcomes = list(pool.map(lambda member: member.run(verb), members))
+        outcomes = list(pool.map(lambda member: control(reporter, member, verb, wait_s), members))
     for member, outcome in zip(members, outcomes, strict=True):
         report(reporter, member, outcome.lines)
     return outcomes
@@ -70,17 +96,24 @@ def await_service(reporter: Reporter, members: Sequence[Member], limit_s: float 
     """Wait until all members serve or have ended, and report their modes. Returns whether all serve."""
     now = time.monotonic()
     deadline = now + (SERVICE_LIMIT_S if limit_s is None else limit_s)
-    responded_at = [now] * len(members)
-    while True:
-        found = ask_all(members)
-        now = time.monotonic()
-        for n, health in enumerate(found):
-            if health.status is None or health.status.is_running:
-                responded_at[n] = now
-        waited_for = [n for n, health in enumerate(found) if not health.mode and now - responded_at[n] < SILENCE_S]
-        if not waited_for or now > deadline:
-            break
-        time.sleep(max(members[n].poll_s for n in waited_for))
+    alive_at = [now] * len(members)
+    waited_for = list(range(len(members)))
+
+    def remind(passed_s: float) -> None:
+        names = ", ".join(members[n].name for n in waited_for)
+        reporter.info(f"waiting for {names} to serve, {passed_s:.0f} s so far")
+
+    with reminding(remind):
+        while True:
+            found = ask_all(members)
+            now = time.monotonic()
+            for n, health in enumerate(found):
+                if health.status is None or health.status.is_alive:
+                    alive_at[n] = now
+            waited_for = [n for n, health in enumerate(found) if not health.mode and now - alive_at[n] < SILENCE_S]
+            if not waited_for or now > deadline:
+                break
+            time.sleep(max(members[n].poll_s for n in waited_for))
     for member, health in zip(members, found, strict=True):
         trouble = health.status.trouble if health.status is not None and not health.mode else None
         report(reporter, member, [health.mode or reason_not_serving(health), *([trouble.problem] if trouble else [])])
@@ -106,23 +139,22 @@ def member_as_json(member: Member, health: Health) -> dict[str, object]:
     return {"server": member.name, **status, "error": health.error}
 
 
-def start_all(reporter: Reporter, members: Sequence[Member]) -> bool:
+def start_all(reporter: Reporter, members: Sequence[Member], wait_s: float | None = None) -> bool:
     """Start all members that do not run yet, and wait until all serve. Returns whether they do."""
-    outcomes = run_on_all(reporter, members, "start")
+    outcomes = run_on_all(reporter, members, "start", wait_s)
     succeeded = [each.status == 0 or any(ALREADY_RUNNING in line for line in each.lines) for each in outcomes]
     started = [member for member, well in zip(members, succeeded, strict=True) if well]
     if report_failures(reporter, members, succeeded, "start"):
-        return await_service(reporter, members)
+        return await_service(reporter, members, wait_s)
     if started:
-        await_service(reporter, started, min(SERVICE_LIMIT_S, PARTIAL_START_LIMIT_S))
+        await_service(reporter, started, min(wait_s or SERVICE_LIMIT_S, PARTIAL_START_LIMIT_S))
     return False
 
 
-def stop_all(reporter: Reporter, members: Sequence[Member]) -> bool:
+def stop_all(reporter: Reporter, members: Sequence[Member], wait_s: float | None = None) -> bool:
     """Stop all members. Returns whether that succeeded for all."""
-    return report_failures(
-        reporter, members, [each.status == 0 for each in run_on_all(reporter, members, "stop")], "stop"
-    )
+    outcomes = run_on_all(reporter, members, "stop", wait_s)
+    return report_failures(reporter, members, [each.status == 0 for each in outcomes], "stop")
 
 
 def _ask_obstacles(member: Member) -> list[Obstacle]:
@@ -166,23 +198,47 @@ def restart_rank(health: Health) -> tuple[bool, bool]:
     return health.mode is not None, health.status is not None and health.status.is_running
 
 
-def restart_in_turn(reporter: Reporter, members: Sequence[Member]) -> bool:
+def skip_restarted(
+    reporter: Reporter, members: Sequence[Member], healths: Sequence[Health], rollout: Rollout
+) -> set[int]:
+    """The indexes of the members that an unfinished run of the command has restarted. They are reported."""
+    done = [n for n, each in enumerate(zip(members, healths, strict=True)) if rollout.has_restarted(*each)]
+    for n in done:
+        report(reporter, members[n], ["restarted already by the last, unfinished run; --all restarts it again"])
+    return set(done)
+
+
+def restart_member(reporter: Reporter, member: Member, rollout: Rollout, wait_s: float | None) -> bool:
+    """Restart one member of a rolling restart, and report the result. Returns whether its start is complete."""
+    rollout.begin(member, member.health())
+    outcome = control(reporter, member, "restart", wait_s)
+    report(reporter, member, outcome.lines)
+    if any(NOT_ANSWERING_YET in line for line in outcome.lines):
+        report(
+            reporter, member, ["its start goes on. Repeat the command to continue from here, or give it more --wait"]
+        )
+    return outcome.status == 0
+
+
+def restart_in_turn(
+    reporter: Reporter, members: Sequence[Member], rollout: Rollout, wait_s: float | None = None
+) -> bool:
     """Restart the members one after the other, each after the one before serves again. The leader is last."""
     found = ask_all(members)
     modes = [health.mode for health in found]
+    skipped = skip_restarted(reporter, members, found, rollout)
     order = sorted(range(len(members)), key=lambda n: (restart_rank(found[n]), modes[n] == "leader"))
     for done, n in enumerate(order):
+        left = [members[other].name for other in order[done + 1 :] if other not in skipped]
         # A member that was not serving may have recovered since.
-        may_be_needed = any(modes) and (modes[n] or members[n].health().mode)
-        if may_be_needed and not await_safe_stop(reporter, members[n], members, SERVICE_LIMIT_S):
-            reporter.error(f"not restarted: {', '.join(members[other].name for other in order[done:])}")
+        may_be_needed = n not in skipped and any(modes) and (modes[n] or members[n].health().mode)
+        if may_be_needed and not await_safe_stop(reporter, members[n], members, wait_s or SERVICE_LIMIT_S):
+            reporter.error(f"not restarted: {', '.join([members[n].name, *left])}")
             return False
-        outcome = members[n].run("restart")
-        report(reporter, members[n], outcome.lines)
+        has_started = n in skipped or restart_member(reporter, members[n], rollout, wait_s)
         # Without a quorum, no member serves before the others have restarted.
-        is_back = outcome.status == 0 and (not any(modes) or await_service(reporter, [members[n]]))
-        if not is_back:
-            left = ", ".join(members[other].name for other in order[done + 1 :])
-            reporter.error(f"{members[n].name} does not serve again{f'; not restarted: {left}' if left else ''}")
+        if not has_started or (any(modes) and not await_service(reporter, [members[n]], wait_s)):
+            rest = f"; not restarted: {', '.join(left)}" if left else ""
+            reporter.error(f"{members[n].name} does not serve again{rest}")
             return False
-    return await_service(reporter, members)
+    return await_service(reporter, members, wait_s)

@@ -25,7 +25,9 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 COMMAND_LIMIT_S: Final = 180.0
-"""How long a command on one host may take. The start of a server may take a minute."""
+"""How long a command on one host may take, beyond the time for which it waits for a process."""
+_POLL_MAX_S: Final = 2_000_000
+"""``subprocess`` cannot wait longer than 2**31 ms."""
 SSH_OPTIONS: Final = ("-o", "BatchMode=yes", "-o", "ConnectTimeout=10")
 """Never ask for a password, because the command runs on many hosts at once. Give up a host that does not answer."""
 NOT_FOUND: Final = 127
@@ -68,8 +70,8 @@ class Member(Protocol):
     def poll_s(self) -> float:
         """The time between two questions for its status."""
 
-    def run(self, verb: str) -> Outcome:
-        """Run a command of ``corral`` on the host of the server."""
+    def run(self, verb: str, waits_s: float = 0.0) -> Outcome:
+        """Run a command of ``corral`` on the host of the server. The command may wait for ``waits_s``."""
 
     def health(self) -> Health:
         """Ask the server for its status."""
@@ -83,9 +85,9 @@ class LocalMember:
     configuration: Path
     poll_s: float = 0.05
 
-    def run(self, verb: str) -> Outcome:
+    def run(self, verb: str, waits_s: float = 0.0) -> Outcome:
         """Run a verb for its configuration."""
-        return run_command(python_command("-m", "corral", *verb.split(), str(self.configuration)))
+        return run_command(python_command("-m", "corral", *verb.split(), str(self.configuration)), waits_s=waits_s)
 
     def health(self) -> Health:
         """Ask the server for its status, on its client port."""
@@ -114,9 +116,10 @@ class RemoteMember:
     remote: Remote
     poll_s: float = 0.5
 
-    def run(self, verb: str) -> Outcome:
+    def run(self, verb: str, waits_s: float = 0.0) -> Outcome:
         """Run a verb for its configuration."""
-        outcome = run_on_host(self.remote, self.host, f"{self.remote.command} {verb} {quoted_path(self.configuration)}")
+        script = f"{self.remote.command} {verb} {quoted_path(self.configuration)}"
+        outcome = run_on_host(self.remote, self.host, script, waits_s=waits_s)
         if outcome.status == NOT_FOUND:
             outcome.lines.append("corral was not found on this host; name its path with --remote-command")
         return outcome
@@ -135,30 +138,31 @@ class RemoteMember:
         )
 
 
-def run_on_host(remote: Remote, host: str, script: str, *, is_secret: bool = False) -> Outcome:
+def run_on_host(remote: Remote, host: str, script: str, *, is_secret: bool = False, waits_s: float = 0.0) -> Outcome:
     """Run a script in the shell of a host. A secret one goes to standard input, because ``ps`` shows arguments."""
     if is_secret:
         # A terminal would echo the script.
         outcome = run_command([*remote.ssh, *SSH_OPTIONS, "-T", *destination(host), "sh -s"], script.encode())
     else:
-        outcome = run_command([*remote.ssh, *SSH_OPTIONS, *destination(host), script])
+        outcome = run_command([*remote.ssh, *SSH_OPTIONS, *destination(host), script], waits_s=waits_s)
     if UNKNOWN_KEY in outcome.lines:
         outcome.lines.append("connect to this host with ssh once, and check its key")
     return outcome
 
 
-def run_command(command: Sequence[str], stdin: bytes = b"") -> Outcome:
+def run_command(command: Sequence[str], stdin: bytes = b"", *, waits_s: float = 0.0) -> Outcome:
+    limit_s = min(COMMAND_LIMIT_S + waits_s, _POLL_MAX_S)
     try:
         done = subprocess.run(
             command,
             input=stdin,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            timeout=COMMAND_LIMIT_S,
+            timeout=limit_s,
             check=False,
         )
     except subprocess.TimeoutExpired:
-        return Outcome(1, [f"{shlex.join(command)} did not end within {COMMAND_LIMIT_S:g} s"])
+        return Outcome(1, [f"{shlex.join(command)} did not end within {limit_s:g} s"])
     except OSError as error:
         return Outcome(1, [f"cannot run {command[0]}: {error.strerror}"])
     return Outcome(done.returncode, done.stdout.decode("utf-8", "replace").splitlines())

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from corral.ops.doctor.findings import Finding, advice, error, warning
+from corral.ops.processes.diagnosis import listener_command
 from corral.system.disk.filesystem import FileSystem
 from corral.system.host import Machine
 
@@ -138,7 +139,7 @@ def check_port(host: str, port: int, kind: str, setting: str) -> Iterator[Findin
         reasons = {
             errno.EADDRINUSE: (
                 f"port {port} is in use by a process that does not answer as a {kind}",
-                f"find it with `ss -ltnp sport = :{port}` and end it, or change {setting}",
+                f"find it with `{listener_command(port)}` and end it, or change {setting}",
             ),
             errno.EADDRNOTAVAIL: (
                 f"{setting}: this machine does not have the address {host}",

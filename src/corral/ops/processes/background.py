@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from corral.ops.errors import OpsError
+from corral.ops.processes.changes import current_start_ns
 from corral.ops.processes.diagnosis import full_disks, is_port_taken, silence
 from corral.system.backoff import Backoff
 from corral.system.settings.errors import ConfigError
@@ -24,8 +25,9 @@ if TYPE_CHECKING:
 
 
 POLL_S: Final = 0.05
-TIMEOUT_S: Final = 60.0
-"""How long to wait for a program to respond, or to exit. Loading a large database can take as long."""
+TIMEOUT_S: Final = 600.0
+"""How long to wait for a living process to respond, or to exit. Recovering large logs can take as long."""
+NOT_ANSWERING_YET: Final = "NOT ANSWERING YET"
 LOG_LINES_SHOWN: Final = 20
 ENDING_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 """Signals that end a command from outside."""
@@ -53,6 +55,7 @@ class Program:
     timeout_s: float = TIMEOUT_S
     ask_quorum: Callable[[ServerStatus], ServerStatus] | None = None
     """Adds to a status what the controllers or the coordination service say. Raises ConfigError, ValueError."""
+    configuration: Path | None = None
 
     def status(self, *, is_local: bool = False) -> ServerStatus:
         """Its status, and what is wrong with it as far as this machine shows. ``is_local``: ask no other server."""
@@ -65,7 +68,10 @@ class Program:
         trouble = full_disks(self.disks)
         if trouble is None and not found.is_running:
             trouble = silence(self.pid_file, self.address, self.log_file)
-        return found._replace(trouble=trouble)
+        found = found._replace(trouble=trouble)
+        if found.is_alive and self.configuration is not None and not is_local:
+            return found._replace(started_ns=current_start_ns(self.pid_file, self.configuration))
+        return found
 
     def has_started(self) -> bool:
         """Whether its start is complete."""
@@ -155,7 +161,7 @@ def _await_start(program: Program, process: int, log_size: int) -> None:
         if backoff.expired:
             raise ControlError(
                 f"process {process} runs but has not answered after {program.timeout_s:g} s; see {program.log_file}",
-                "NOT ANSWERING YET",
+                NOT_ANSWERING_YET,
             )
         time.sleep(backoff.next())
 
@@ -184,6 +190,8 @@ def _end_process(pid_file: PidFile, timeout_s: float) -> bool:
         raise ControlError(f"{pid_file.path} is held but has no number in it", "NOT STOPPED")
     with contextlib.suppress(ProcessLookupError):
         os.kill(number, signal.SIGTERM)
+        # A suspended process would not see the signal. systemd does the same.
+        os.kill(number, signal.SIGCONT)
     backoff = Backoff.up_to(POLL_S, timeout_s=timeout_s)
     while pid_file.is_held():
         if backoff.expired:

@@ -59,6 +59,7 @@ def broker_program(args: BrokerArguments, environment: Mapping[str, str] = os.en
         ask=lambda: ask_broker(*local, config.tls_of(address.listener), must_have_joined=not needs_login)._replace(
             broker_id=broker_id_of(config)
         ),
+        configuration=args.properties,
     )
     if node is not None:
         return _as_node(program, config, node)

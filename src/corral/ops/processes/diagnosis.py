@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import socket
+import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
@@ -20,6 +21,7 @@ _ROOM_MIN_BYTES: Final = 4 << 20
 _LOG_TAIL_BYTES: Final = 64 << 10
 _STARTED: Final = " is ready for "
 """Every start that succeeds prints this."""
+_SUSPENDED: Final = " is suspended"
 _ERROR: Final = re.compile(r"\S+ \S+ (?:ERROR|CRITICAL) [\w.]+: (?P<message>.+)")
 
 
@@ -30,6 +32,11 @@ class Diagnosis(NamedTuple):
     remedy: str
     process: int | None = None
     """The process of the program, if it runs and does not answer."""
+
+    @property
+    def may_pass(self) -> bool:
+        """Whether the process runs, and may only be slow."""
+        return self.process is not None and not self.problem.endswith(_SUSPENDED)
 
     @classmethod
     def from_json(cls, printed: Mapping[str, Any] | None) -> Self | None:
@@ -59,7 +66,7 @@ def silence(pid_file: PidFile, address: tuple[str, int], log_file: Path) -> Diag
         number = pid_file.number()
         if is_suspended(number):
             remedy = f"let it go on with `kill -CONT {number}`, or end it with `kill -9 {number}`"
-            return Diagnosis(f"process {number} is suspended", remedy, number)
+            return Diagnosis(f"process {number}{_SUSPENDED}", remedy, number)
         return Diagnosis(
             f"process {number} runs and does not answer",
             f"wait if it has just started; otherwise end it with `kill -9 {number}`",
@@ -67,11 +74,16 @@ def silence(pid_file: PidFile, address: tuple[str, int], log_file: Path) -> Diag
         )
     if is_port_taken(address):
         port = address[1]
-        return Diagnosis(f"another process uses port {port}", f"find it with `ss -ltnp sport = :{port}`, and end it")
+        return Diagnosis(f"another process uses port {port}", f"find it with `{listener_command(port)}`, and end it")
     error = last_error(log_file)
     if error is None:
         return None
     return Diagnosis(f"{log_file} says: {error}", "mend that")
+
+
+def listener_command(port: int) -> str:
+    """The command that shows which process listens on a port."""
+    return f"ss -ltnp sport = :{port}" if sys.platform == "linux" else f"lsof -nP -iTCP:{port} -sTCP:LISTEN"
 
 
 def is_suspended(process: int | None) -> bool:

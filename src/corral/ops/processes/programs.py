@@ -52,6 +52,7 @@ def program_of(
         disks=(config.data_dir, config.data_log_dir, log_directory),
         ask=lambda: ask_status(address, tls=config.secure.tls if config.secure.is_only_port else None),
         needs_others=config.is_member,
+        configuration=path,
     )
 
 

@@ -45,6 +45,13 @@ class ServerStatus(NamedTuple):
     """Whether the controllers of a node, or the coordination service of a broker, have a leader that responds."""
     content: Content | None = None
     """What comparing its tree with those of the other members has shown."""
+    started_ns: int | None = None
+    """When its process was started in the background. None if Corral or the configuration has changed since."""
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether it responds, or has a process that may still be starting."""
+        return self.is_running or (self.trouble is not None and self.trouble.may_pass)
 
     @property
     def serves(self) -> bool:
@@ -73,6 +80,8 @@ class ServerStatus(NamedTuple):
             found["has_quorum"] = self.has_quorum
         if self.content is not None:
             found["content"] = self.content.value
+        if self.started_ns is not None:
+            found["started_ns"] = self.started_ns
         return found
 
     @classmethod
@@ -91,6 +100,7 @@ class ServerStatus(NamedTuple):
             QuorumView.from_json(printed.get("quorum")),
             printed.get("has_quorum"),
             Content.of(printed.get("content")),
+            printed.get("started_ns"),
         )
 
 

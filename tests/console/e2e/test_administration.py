@@ -172,6 +172,9 @@ def test_subjects_and_their_versions(broker, page):
                 text = f"import 'a/b.proto'; option go_package = '{field}';"
                 register(registry, NAME, "Protobuf", text, {"a/b.proto": "message B {}"})
             page.reload()
+            row = page.get_by_role("row").filter(has_text=NAME)
+            for text in ("PROTOBUF", "v2"):
+                row.get_by_role("cell", name=text, exact=True).wait_for()
             page.get_by_role("link", name=NAME).click()
             page.locator(".difference .added").filter(has_text="<img src=x>").wait_for()
             wait_until_idle(page)

@@ -75,7 +75,7 @@ def server(role, voters, **more):
 @pytest.mark.parametrize(
     ("members", "kind", "text"),
     [
-        ([server("standalone", None)], "good", "runs on one server"),
+        ([server("standalone", None)], "neutral", "runs on one server"),
         ([server("follower", 3)], "warning", "is a follower, so the ensemble of 3 voting servers has a quorum"),
         ([server("leader", 5), server("follower", 5)], "warning", "How many more may fail is not known"),
         ([server("leader", 3), server("follower", 3), server("follower", 3)], "good", "One more may fail"),

@@ -11,6 +11,7 @@ from corral.console.errors import ConsoleError
 from corral.console.pacing import Cost
 from corral.kafka.admin.cluster import describe_cluster, describe_topics
 from corral.kafka.admin.offsets import list_offsets, offset_ranges
+from corral.kafka.admin.safe_stop import probe_brokers
 from corral.kafka.client.client import KafkaClient
 from corral.system import timeouts
 from corral.system.polling import loop_backoff
@@ -45,6 +46,14 @@ class Brokers(KafkaClient):
         self._state_expiry_s = 0.0
         self._state_cost = Cost()
         self._reading_state = asyncio.Lock()
+        self._probe: asyncio.Task[None] | None = None
+        self._silent: set[int] = set()
+
+    def close(self) -> None:
+        """See the base class."""
+        if self._probe is not None:
+            self._probe.cancel()
+        super().close()
 
     async def bootstrap_addresses(self) -> Sequence[Address]:
         """See the base class."""
@@ -59,6 +68,20 @@ class Brokers(KafkaClient):
                 now = time.monotonic()
                 self._state_expiry_s = now + max(_STATE_S, self._state_cost.update(now - start) / _STATE_SHARE)
             return self._state
+
+    async def silent(self, state: ClusterState, *, is_patient: bool = False) -> list[int]:
+        """The registered brokers that do not respond. Without a quorum, metadata lists a lost broker for ever.
+
+        Unless ``is_patient``, a broker that hangs is not waited for: the result is then that of the last probe.
+        """
+
+        async def probe() -> None:
+            self._silent = state.brokers.keys() - await probe_brokers(self, state.brokers, timeouts.probe_s())
+
+        if self._probe is None or self._probe.done():
+            self._probe = asyncio.create_task(probe())
+        await asyncio.wait([self._probe], timeout=None if is_patient else _BRIEF_RETRY_S)
+        return sorted(self._silent & state.brokers.keys())
 
     def forget_state(self) -> None:
         """Ask again the next time, because something was changed."""

@@ -19,27 +19,31 @@ if TYPE_CHECKING:
 async def list_topics(brokers: Brokers) -> dict[str, Any]:
     """All topics with what is wrong with them, as short rows, because there may be very many."""
     state = await brokers.state(is_new=True)
+    silent = set(await brokers.silent(state))
     by_topic: dict[str, list[PartitionHealth]] = {}
     for health in await partition_health(brokers, state.partitions):
         by_topic.setdefault(health.state.topic, []).append(health)
     rows = []
     for name, topic in state.topics.items():
-        offline = below = missing = misled = 0
+        offline = below = missing = misled = on_silent = 0
         for health in by_topic.get(name, ()):
             if health.is_offline:
                 offline += 1
             elif health.is_below_minimum:
                 below += 1
+            elif not silent.isdisjoint(health.state.in_sync):
+                on_silent += 1
             elif health.missing:
                 missing += 1
             elif health.state.leader != health.replicas[0]:
                 misled += 1
         shape = len(topic.partitions), topic.replication_factor, int(topic.is_internal)
-        rows.append((name, *shape, offline, below, missing, misled))
+        rows.append((name, *shape, offline, below, missing, misled, on_silent))
     return {
-        "columns": ["name", "partitions", "copies", "internal", "offline", "below", "missing", "misled"],
+        "columns": ["name", "partitions", "copies", "internal", "offline", "below", "missing", "misled", "on_silent"],
         "topics": rows,
         "brokers": list(state.brokers),
+        "silent": sorted(silent),
     }
 
 
@@ -104,6 +108,7 @@ async def describe_topic(brokers: Brokers, name: str) -> dict[str, Any]:
         "is_internal": topic.is_internal,
         "minimum": minimums.get(name),
         "partitions": partitions,
+        "silent": await brokers.silent(state),
         "brokers": [
             {"id": number, "rack": state.racks[number], "place": str(at)} for number, at in state.brokers.items()
         ],

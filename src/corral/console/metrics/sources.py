@@ -77,7 +77,8 @@ class _Sources:
         rates = self._written.update(ends, time.monotonic())
         if rates or not leaders:
             sample["topics"][TOTAL] = sum(rates.values())
-            sample["brokers"].update(dict.fromkeys(map(str, state.brokers), 0.0))
+            unknown = {leaders[partition] for partition in errors}
+            sample["brokers"].update({str(broker): 0.0 for broker in state.brokers if broker not in unknown})
         for partition, rate in rates.items():
             sample["topics"][partition.topic] += rate
             sample["brokers"][str(leaders[partition])] += rate
@@ -116,6 +117,8 @@ class _Sources:
             sample["connections"][name], sample["znodes"][name] = state["connections"], state["znode_count"]
             if (name, "packets_received") in rates:
                 sample["requests"][name] = rates[name, "packets_received"]
+            if (name, "cnt_readlatency") in rates:
+                sample["reads"][name] = rates[name, "cnt_readlatency"]
             for latency in _LATENCIES:
                 if (count := rates.get((name, f"cnt_{latency}"))) and (name, f"sum_{latency}") in rates:
                     sample[latency][name] = rates[name, f"sum_{latency}"] / count

@@ -32,12 +32,14 @@ _VERSION_FEATURE: Final = "metadata.version"
 
 
 async def _describe(call: Call) -> object:
-    """All brokers that run. What one of them does not tell is None."""
+    """All brokers that respond. What one of them does not tell is None."""
     brokers = call.cluster.brokers
     state = await brokers.state(is_new=True)
+    silent = {number: str(state.brokers[number]) for number in await brokers.silent(state, is_patient=True)}
+    running = {number: address for number, address in state.brokers.items() if number not in silent}
     log_dirs, versions = await asyncio.gather(
-        describe_log_dirs(brokers, state.brokers),
-        asyncio.gather(*(_find_version(brokers, number) for number in state.brokers)),
+        describe_log_dirs(brokers, running),
+        asyncio.gather(*(_find_version(brokers, number) for number in running)),
     )
     directories, _ = log_dirs.split()
     partitions = state.partitions
@@ -53,14 +55,15 @@ async def _describe(call: Call) -> object:
             "late": late[number],
             "disks": list(map(_show_disk, directories[number])) if number in directories else None,
         }
-        for (number, address), version in zip(state.brokers.items(), versions, strict=True)
+        for (number, address), version in zip(running.items(), versions, strict=True)
     ]
     return {
         "id": state.cluster_id or None,
-        "controller": state.controller,
+        "controller": state.controller if state.controller in running else None,
         "brokers": rows,
         "quorum": await controller_quorum(brokers),
         "missing": state.missing_brokers,
+        "silent": silent,
     }
 
 

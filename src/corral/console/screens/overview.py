@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from corral.console.clusters import Cluster
     from corral.console.messaging.brokers import Brokers
 
-_TROUBLES: Final = ("offline", "below", "missing", "misled")
+_TROUBLES: Final = ("offline", "below", "missing", "misled", "on_silent")
 _LISTED: Final = 4
 
 
@@ -61,7 +61,8 @@ async def _topics(brokers: Brokers, rates: dict[str, float]) -> dict[str, Any]:
     own = [row for row in rows if not row["internal"]]
     busiest = heapq.nlargest(_LISTED, own, lambda row: rates.get(row["name"], 0))
     return {
-        "brokers": len(found["brokers"]),
+        "brokers": len(found["brokers"]) - len(found["silent"]),
+        "silent": found["silent"],
         "addresses": {number: str(address) for number, address in state.brokers.items()},
         "quorum": await controller_quorum(brokers),
         "down": state.missing_brokers,

@@ -54,6 +54,15 @@ def _read_subject(registry: str, subject: str, version: int) -> object:
     }
 
 
+def _summarize(registry: str, subject: str) -> object:
+    latest = read_version(registry, subject, "latest")
+    return {
+        "version": latest.get("version"),
+        "type": latest.get("schemaType", "AVRO"),
+        "compatibility": read_compatibility(registry, subject),
+    }
+
+
 async def _list(call: Call) -> object:
     return {"subjects": await _ask(call, list_subjects)}
 
@@ -62,4 +71,13 @@ async def _show(call: Call) -> object:
     return await _ask(call, _read_subject, call.parameter("name"), call.number("version", 0))
 
 
-ROUTES: Final = [api("{cluster}/subjects", _list), api("{cluster}/subject", _show)]
+async def _show_summary(call: Call) -> object:
+    """One row of the list. A registry has no request for all of them, so the page asks for those in sight."""
+    return await _ask(call, _summarize, call.parameter("name"))
+
+
+ROUTES: Final = [
+    api("{cluster}/subjects", _list),
+    api("{cluster}/subject/summary", _show_summary),
+    api("{cluster}/subject", _show),
+]

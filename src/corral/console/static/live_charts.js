@@ -17,7 +17,14 @@ const RANGES = [
 
 /** @typedef {import("./chart.js").Line} Line */
 /** @typedef {Record<string, Record<string, (number | null)[]>>} Series by metric and subject; "" is the total */
-/** @typedef {{title: string, lines: (series: Series) => Line[], unit?: string, hidesNewest?: boolean}} Chart */
+/**
+ * @typedef {object} Chart
+ * @property {string} title
+ * @property {(series: Series) => Line[]} lines
+ * @property {string=} unit
+ * @property {((value: number) => string)=} format writes a value, in place of `unit`
+ * @property {boolean=} hidesNewest
+ */
 
 /** @param {number} value */
 export const rounded = (value) => number(value < 10 ? Number(value.toPrecision(2)) : Math.round(value));
@@ -65,17 +72,18 @@ export function rangeControl(context) {
  * Panels that stay up to date while the screen is open.
  * @param {any} context
  * @param {{source: string, subject?: string, cluster?: string}} request
- * @param {Chart[]} charts
+ * @param {(Chart | ((series: Series) => Chart))[]} charts a function chooses a chart by the values
  */
 export function liveCharts(context, { cluster = context.cluster, ...request }, charts) {
   const panels = charts.map(() => h(".panel"));
   /** @param {{times: number[], series: Series}} history */
   const draw = ({ times, series }) => {
-    charts.forEach(({ title, lines, unit = "", hidesNewest }, i) => {
+    charts.forEach((each, i) => {
+      const { title, lines, unit = "", format, hidesNewest } = typeof each === "function" ? each(series) : each;
       // A reader who points at a value keeps it.
       if (panels[i].querySelector("svg:hover") && matchMedia("(hover: hover)").matches) return;
-      const chart = timeChart(title, times, lines(series), clock, (value) => rounded(value) + unit, { hidesNewest });
-      fill(panels[i], chart);
+      const write = format ?? ((/** @type {number} */ value) => rounded(value) + unit);
+      fill(panels[i], timeChart(title, times, lines(series), clock, write, { hidesNewest }));
     });
   };
   // While a request fails, the time axis shows how old the chart is, and the screen's own request says why.

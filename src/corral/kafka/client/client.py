@@ -238,8 +238,9 @@ class KafkaClient:
             self._brokers.pop(broker_id, None)
             self.invalidate()
             text = f"no connection to the broker {broker_id} at {error}"
-            if self._preferred is not None and self._preferred.host != address.host:
-                text += f"; the cluster sends clients to {address}, which does not work from here"
+            has_worked = address in self._connections
+            if not has_worked and self._preferred is not None and self._preferred.host != address.host:
+                text += f"; if it runs, the cluster sends clients to {address}, which does not work from here"
                 text += "; see advertised.listeners"
             raise UnavailableError(text, is_retriable=error.is_retriable) from error
 

@@ -1,19 +1,25 @@
 // The brokers of a cluster: disks, leaders, and how much is written to each.
 import { get, path } from "../api.js";
 import { fill, h } from "../dom.js";
-import { bytes, number } from "../format.js";
+import { bytes } from "../format.js";
 import { bySubject, liveCharts, rangeControl } from "../live_charts.js";
 import { refresh } from "../refresh.js";
 import { Balancing } from "./balancing.js";
 import { showConfigs } from "./configs.js";
-import { bar, facts } from "./parts.js";
+import { bar, brokersThat, facts, many } from "./parts.js";
 import { quorumPanel } from "./quorum.js";
 
 const FULL = 0.9;
 const FILLING = 0.75;
 
-function absent(ids) {
-  return ids.length === 1 ? `Broker ${ids[0]} does not run` : `Brokers ${ids.join(", ")} do not run`;
+function silentCard(id, address, balancing) {
+  return h(
+    ".panel",
+    h(".title", h("h2", { style: { margin: 0 } }, `Broker ${id}`), h("span.badge.bad", "▲ does not respond")),
+    h("div.faint", address),
+    h("p", "The cluster still lists it. Restart it if it has ended or hangs. If it runs, the console cannot reach this address."),
+    balancing.button([id]),
+  );
 }
 
 function disk(each) {
@@ -41,7 +47,7 @@ function card(context, broker, cluster, most, balancing) {
       h("a.spread", { href: context.link(String(broker.id)) }, "Configs"),
     ),
     h("div.faint", broker.place, broker.rack && ` · ${broker.rack}`, broker.version && ` · Kafka ${broker.version}`),
-    h("dl.pairs", h("dt", "Leads"), h("dd", bar(broker.leads / most), ` ${number(broker.leads)} partitions`), h("dt", "Has"), h("dd", `${number(broker.replicas)} replicas`)),
+    h("dl.pairs", h("dt", "Leads"), h("dd", bar(broker.leads / most), ` ${many(broker.leads, "partition")}`), h("dt", "Has"), h("dd", many(broker.replicas, "replica"))),
     broker.disks === null ? h("p.hint", "It does not say how full its disks are.") : broker.disks.map(disk),
     balancing.controls(broker),
   );
@@ -67,9 +73,9 @@ async function open(context) {
         [cluster.controller === null ? "No broker" : `Broker ${cluster.controller}`, "is the controller"],
         [h("span.mono", cluster.id || "–"), "id of the cluster"],
       ),
-      cluster.missing.length > 0 && h("p.bad", { role: "alert" }, `▲ ${absent(cluster.missing)}, but should have replicas. `, balancing.button(cluster.missing)),
+      cluster.missing.length > 0 && h("p.bad", { role: "alert" }, `▲ ${brokersThat(cluster.missing, "does", "do")} not run, but should have replicas. `, balancing.button(cluster.missing)),
       balancing.element,
-      h(".cards", cluster.brokers.map((each) => card(context, each, cluster, most, balancing)), quorumPanel(cluster.quorum)),
+      h(".cards", cluster.brokers.map((each) => card(context, each, cluster, most, balancing)), Object.entries(cluster.silent).map(([id, address]) => silentCard(Number(id), address, balancing)), quorumPanel(cluster.quorum)),
     );
   };
   await load();

@@ -2,6 +2,7 @@
 import { get, path } from "../api.js";
 import { fill, h } from "../dom.js";
 import { number } from "../format.js";
+import { longName } from "../long_name.js";
 import { refresh } from "../refresh.js";
 import { attempt } from "../widgets.js";
 import { openGroup, stateOf } from "./group.js";
@@ -19,11 +20,11 @@ async function open(context) {
   const lag = (group) => lags?.get(group.name)?.lag ?? -1;
   const rows = grid(
     [
-      { title: "Group", cell: (group) => h("bdi.name", group.name), sort: (group) => group.name, width: "minmax(8rem, 2fr)" },
-      { title: "State", cell: (group) => stateOf(group), sort: (group) => group.state, width: "7.5rem" },
+      { title: "Group", cell: (group) => longName(group.name), sort: (group) => group.name, width: "minmax(8rem, 2fr)" },
+      { title: "State", cell: (group) => stateOf(group), sort: (group) => group.state, width: "clamp(5rem, 12vw, 7.5rem)" },
       { title: "Type", cell: (group) => TYPES[group.type] || group.type, width: "7.5rem", wide: true },
       { title: "Coordinator", cell: (group) => `Broker ${group.coordinator}`, width: "6rem", wide: true },
-      { title: "Lag", cell: (group) => showLag(lags?.get(group.name)), sort: lag, number: true, width: "6.5rem" },
+      { title: "Lag", cell: (group) => showLag(lags?.get(group.name)), sort: lag, number: true, width: "clamp(4.5rem, 11vw, 6.5rem)" },
     ],
     { href: (group) => context.link(group.name), label: "Groups", order: { column: 4, isDown: true }, empty: "No group.", above: 15 },
   );

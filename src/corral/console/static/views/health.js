@@ -2,12 +2,13 @@
 import { listen, path as address } from "../api.js";
 import { fill, h } from "../dom.js";
 import { bytes, duration, number } from "../format.js";
-import { bySubject, liveCharts, rangeControl } from "../live_charts.js";
+import { bySubject, liveCharts, rangeControl, rounded } from "../live_charts.js";
 import { unavailable } from "../widgets.js";
 import { quorumPanel } from "./quorum.js";
 
 const DAY = 86_400_000;
-const ms = (value) => `${value < 10 ? value.toFixed(2) : Math.round(value)} ms`;
+/** Servers measure in whole milliseconds, so 0 only means less than one. */
+const ms = (value) => (value ? `${rounded(value)} ms` : "< 1 ms");
 
 /** What an ensemble can bear, as a sentence with its class. */
 export function judge(members) {
@@ -15,7 +16,7 @@ export function judge(members) {
   const serving = voters.filter((each) => !each.error);
   const leader = members.find((each) => ["leader", "standalone"].includes(each.role));
   const [first] = members;
-  if (members.length === 1 && first.role === "standalone") return ["good", "The service runs on one server. If it fails, nothing is served until it is back."];
+  if (members.length === 1 && first.role === "standalone") return ["neutral", "The service runs on one server. If it fails, nothing is served until it is back."];
   if (members.some((each) => each.role === "standalone")) return ["warning", "These servers are not one ensemble: at least one of them is standalone."];
   // The console knows the number of voters only while it has a session.
   if (first.voters && members.every((each) => each.error)) return ["warning", "The ensemble serves the console's session, so it has a quorum. No server reports its state, so how many may fail is not known."];
@@ -43,11 +44,20 @@ function judgePart(members) {
   return ["warning", `${known}, so the ensemble${size} has a quorum. How many more may fail is not known: give the console the addresses of all servers.`];
 }
 
+/** Reads from memory would be a flat line at 0. Their number says more then. */
+function reads(series) {
+  const lines = bySubject("readlatency");
+  if (lines(series).every((line) => line.values.every((value) => !value)) && lines(series).length) {
+    return { title: "Reads, each in less than 1 ms", lines: bySubject("reads"), unit: "/s" };
+  }
+  return { title: "Time of a read", lines, format: ms };
+}
+
 const CHARTS = [
   { title: "Requests received", lines: bySubject("requests"), unit: "/s" },
-  { title: "Time of a read", lines: bySubject("readlatency"), unit: " ms" },
-  { title: "Time of a write", lines: bySubject("updatelatency"), unit: " ms" },
-  { title: "Time to sync the disk", lines: bySubject("fsynctime"), unit: " ms" },
+  reads,
+  { title: "Time of a write", lines: bySubject("updatelatency"), format: ms },
+  { title: "Time to sync the disk", lines: bySubject("fsynctime"), format: ms },
   { title: "Connections", lines: bySubject("connections") },
   { title: "Znodes", lines: bySubject("znodes") },
 ];

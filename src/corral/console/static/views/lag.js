@@ -29,4 +29,9 @@ export function showLag(summary) {
 /** @param {number[]} brokers those that did not list their groups */
 export const silentNote = (brokers) =>
   brokers.length > 0 &&
-  h("p.warning", `The groups of broker ${brokers.join(", ")} are not known: it does not respond.`);
+  h(
+    "p.warning",
+    brokers.length === 1
+      ? `The groups of broker ${brokers[0]} are not known: it does not respond.`
+      : `The groups of brokers ${brokers.join(", ")} are not known: they do not respond.`,
+  );

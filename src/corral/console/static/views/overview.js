@@ -4,10 +4,11 @@ import { get, path } from "../api.js";
 import { fill, h } from "../dom.js";
 import { number } from "../format.js";
 import { bySubject, liveCharts, rangeControl, rounded } from "../live_charts.js";
+import { longName } from "../long_name.js";
 import { refresh } from "../refresh.js";
 import { judge } from "./health.js";
 import { showLag, silentNote } from "./lag.js";
-import { facts, many } from "./parts.js";
+import { brokersThat, facts, many } from "./parts.js";
 import { quorumVerdict } from "./quorum.js";
 import { taskLag, taskState } from "./replication.js";
 
@@ -26,12 +27,13 @@ function judgeTopics(found) {
   const troubles = [
     found.offline && `${number(found.offline)} offline`,
     found.below && `${number(found.below)} below min.insync.replicas`,
+    found.on_silent && `${number(found.on_silent)} on a broker that does not respond`,
     found.missing && `${number(found.missing)} under-replicated`,
   ].filter(Boolean);
   if (!troubles.length) return ["good", "All partitions are available and in sync."];
   const internal = found.internal_partitions ? `, ${number(found.internal_partitions)} of them internal` : "";
   return [
-    found.offline || found.below ? "bad" : "warning",
+    found.offline || found.below || found.on_silent ? "bad" : "warning",
     `Of ${many(all, "partition")}${internal}: ${troubles.join(", ")}.`,
   ];
 }
@@ -44,7 +46,7 @@ const ranking = (rows) =>
   rows.length > 0 &&
   h(
     "ul.ranking",
-    rows.slice(0, LISTED).map(([href, name, figure]) => h("li", h("a", { href }, h("bdi", name)), h("span", figure))),
+    rows.slice(0, LISTED).map(([href, name, figure]) => h("li", h("a", { href }, longName(name)), h("span", figure))),
     rows.length > LISTED && h("li.faint", `and ${number(rows.length - LISTED)} more`),
   );
 
@@ -63,9 +65,15 @@ function showMembers(members) {
 /** @type {(found: any, link: Link) => unknown} */
 const showBrokers = (found, link) => [
   facts([number(found.brokers), found.brokers === 1 ? "broker runs" : "brokers run"]),
-  found.down.length > 0 && h("p.bad", `Broker ${found.down.join(", ")} ${found.down.length > 1 ? "are" : "is"} down.`),
+  found.down.length > 0 && h("p.bad", `${brokersThat(found.down, "is", "are")} down.`),
+  found.silent.length > 0 && h("p.bad", `${brokersThat(found.silent, "does", "do")} not respond.`),
   quorumVerdict(found.quorum),
-  ranking(Object.entries(found.addresses).map(([id, address]) => [link(id, "brokers"), `Broker ${id}`, address])),
+  ranking(
+    Object.entries(found.addresses)
+      .filter(([id]) => !found.silent.includes(Number(id)))
+      // Host names differ at their start, so only the port is kept of the end.
+      .map(([id, at]) => [link(id, "brokers"), `Broker ${id}`, longName(at, at.length - at.lastIndexOf(":"))]),
+  ),
 ];
 
 /** @type {(found: any, link: Link) => unknown} */

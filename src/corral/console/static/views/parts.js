@@ -25,6 +25,9 @@ export function bar(part, kind = "") {
 
 export const many = (count, one, more = `${one}s`) => `${new Intl.NumberFormat().format(count)} ${count === 1 ? one : more}`;
 
+/** The start of a sentence about brokers, with a verb in the singular or the plural. */
+export const brokersThat = (ids, one, more) => (ids.length === 1 ? `Broker ${ids[0]} ${one}` : `Brokers ${ids.join(", ")} ${more}`);
+
 /**
  * A table for very many rows, which can be sorted and used by keyboard. `columns`: {title, cell(row), sort(row), number,
  * width, wide}: `wide` columns are left out on a phone. `href(row)` or `open(row)` says what a click does. `above` is the height of
@@ -62,10 +65,13 @@ export function grid(columns, { href, open, label, order = null, height = ROW, e
     const compare = (a, b) => (a < b ? -1 : a > b ? 1 : 0);
     all.sort((a, b) => (sorted.isDown ? -1 : 1) * compare(by(a), by(b)));
   };
-  const drawHead = () => {
+  const setWidths = () => {
     const widths = shown().map((column) => column.width || "1fr").join(" ");
     // On a phone no column may push the others out of sight.
     element.style.setProperty("--columns", isNarrow.matches ? widths.replace(/minmax\([^,]+,/g, "minmax(0,") : widths);
+  };
+  const drawHead = () => {
+    setWidths();
     const title = (column) => {
       const index = columns.indexOf(column);
       const isSorted = sorted?.column === index;
@@ -119,6 +125,7 @@ export function grid(columns, { href, open, label, order = null, height = ROW, e
     update: (rows) => {
       const was = all[active];
       all = rows;
+      setWidths();
       sort();
       active = was === undefined ? -1 : all.indexOf(was);
       list.element.setAttribute("aria-rowcount", all.length + 1);

@@ -30,7 +30,7 @@ async function openSessions(context) {
       figure("Ephemerals", "ephemerals", (row) => (reasons.dump ? unknown("dump") : number(row.ephemerals)), "6rem", false),
       figure("Watches", "watches", (row) => (reasons.watches ? unknown("watches") : number(row.watches)), "4.5rem"),
       figure("Requests", "requests", (row) => (row.address ? number(row.requests) : ""), "5rem"),
-      figure("Latency", "latency", (row) => (row.address ? `${row.latency} ms` : ""), "4.5rem"),
+      figure("Latency", "latency", (row) => (row.address ? `${row.latency || "< 1"} ms` : ""), "4.5rem"),
       figure("Connected", "since", (row) => (row.since ? duration(Date.now() - row.since) : ""), "5.5rem"),
     ],
     { open: show, label: "Sessions", order: { column: 0, isDown: false }, empty: "No session matches.", above: 14 },

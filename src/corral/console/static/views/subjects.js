@@ -2,19 +2,68 @@
 // The subjects of a schema registry, and their versions.
 import { get, path } from "../api.js";
 import { showDifference } from "../diff.js";
-import { h } from "../dom.js";
+import { fill, h } from "../dom.js";
+import { repeat } from "../refresh.js";
 import { select } from "../widgets.js";
 import { layOut, showText } from "./contents.js";
 import { listing } from "./listing.js";
 import { facts } from "./parts.js";
 
+const SUMMARY_REFRESH_S = 30;
+
+/**
+ * Makes cells that show a field of a subject's summary. Only the rows in sight are loaded, because each costs two
+ * requests to the registry.
+ * @param {any} context
+ */
+function summaryCells(context) {
+  /** @type {Map<string, Promise<any>>} */
+  const summaries = new Map();
+  /** @type {WeakMap<Element, () => void>} */
+  const loaders = new WeakMap();
+  /** @type {Set<Element>} */
+  const inSight = new Set();
+  const observer = new IntersectionObserver((entries) => {
+    for (const { target, isIntersecting } of entries) {
+      if (isIntersecting) {
+        inSight.add(target);
+        loaders.get(target)?.();
+      } else inSight.delete(target);
+    }
+  });
+  context.onLeave(() => observer.disconnect());
+  repeat(context, SUMMARY_REFRESH_S, () => {
+    summaries.clear();
+    for (const cell of inSight) loaders.get(cell)?.();
+  });
+  return (/** @type {(summary: any) => unknown} */ field) => (/** @type {string} */ name) => {
+    const cell = h("span.inline", "…");
+    loaders.set(cell, () => {
+      const summary = summaries.get(name) ?? get(path`${context.cluster}/subject/summary`, { name });
+      summaries.set(name, summary);
+      summary.then(
+        (/** @type {any} */ found) => fill(cell, field(found) ?? "not known"),
+        (/** @type {Error} */ error) => fill(cell, h("span.faint", { title: error.message }, "not known")),
+      );
+    });
+    observer.observe(cell);
+    return cell;
+  };
+}
+
 /** @param {any} context */
 async function openList(context) {
+  const summary = summaryCells(context);
   const list = await listing(context, {
     what: "subjects",
     load: async () => /** @type {string[]} */ ((await get(path`${context.cluster}/subjects`)).subjects),
     text: (name) => name,
-    columns: [{ title: "Subject", cell: (name) => h("a", { href: context.link(name) }, h("bdi", name)) }],
+    columns: [
+      { title: "Subject", cell: (name) => h("a", { href: context.link(name) }, h("bdi", name)) },
+      { title: "Format", cell: summary((each) => each.type) },
+      { title: "Latest version", cell: summary((each) => `v${each.version}`) },
+      { title: "Compatibility", cell: summary((each) => each.compatibility) },
+    ],
     hint: "The subjects TOPIC-value and TOPIC-key usually have the schemas of a topic.",
   });
   return h("section", h("h1", "Schemas"), list);

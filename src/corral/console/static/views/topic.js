@@ -40,11 +40,11 @@ const showSettings = (context) => showConfigs(context, { route: "topic/settings"
 const legend = () =>
   h("p.hint", "Legend: ", h("span.broker.leads", "leader"), h("span.broker", "in sync"), h("span.broker.late", "out of sync"), h("span.broker.gone", "down"), " The first replica is the preferred leader.");
 
-function replicas(partition) {
+function replicas(partition, silent) {
   const { adding = [], removing = [] } = partition.move || {};
   return partition.replicas.map((broker) => {
-    const [kind, meaning] = partition.offline.includes(broker)
-      ? ["gone", "does not run"]
+    const [kind, meaning] = partition.offline.includes(broker) || silent.includes(broker)
+      ? ["gone", silent.includes(broker) ? "does not respond" : "does not run"]
       : broker === partition.leader
         ? ["leads", "leads"]
         : adding.includes(broker)
@@ -56,9 +56,11 @@ function replicas(partition) {
   });
 }
 
-function state(partition) {
+function state(partition, silent) {
   if (partition.leader === null) return h("span.bad", "▲ offline");
   if (partition.is_below_minimum) return h("span.bad", { title: "Writes with acks=all fail" }, "▲ below min ISR");
+  const lost = partition.in_sync.filter((broker) => silent.includes(broker));
+  if (lost.length) return h("span.bad", `▲ no response from ${lost.join(", ")}`);
   if (partition.move) {
     const whole = partition.sizes[partition.leader] || 1;
     const copied = partition.move.adding.map((broker) => (partition.sizes[broker] || 0) / whole);
@@ -110,8 +112,8 @@ async function showPartitions(context) {
     ];
     const columns = [
       { title: "Partition", cell: (each) => each.partition },
-      { title: "Replicas", cell: replicas },
-      { title: "State", cell: state },
+      { title: "Replicas", cell: (each) => replicas(each, topic.silent) },
+      { title: "State", cell: (each) => state(each, topic.silent) },
       { title: "First offset", cell: (each) => (each.first === null ? "–" : number(each.first)), number: true, wide: true },
       { title: "End offset", cell: (each) => (each.end === null ? "–" : number(each.end)), number: true, wide: true },
       {

@@ -2,6 +2,7 @@
 import { get, path } from "../api.js";
 import { fill, h } from "../dom.js";
 import { bytes, number } from "../format.js";
+import { longName } from "../long_name.js";
 import { refresh } from "../refresh.js";
 import { attempt } from "../widgets.js";
 import { createTopic } from "./topic_dialogs.js";
@@ -11,12 +12,13 @@ import { openTopic } from "./topic.js";
 const TROUBLES = [
   ["offline", "bad", "offline", "No replica that may lead is running: nothing can be read or written."],
   ["below", "bad", "below min ISR", "Too few replicas are in sync: writes with acks=all fail."],
+  ["on_silent", "bad", "on a silent broker", "A broker that does not respond still counts as in sync: reads or writes may fail."],
   ["missing", "warning", "under-replicated", "Some replicas do not have all records."],
   ["misled", "warning", "not led by the preferred replica", "The load may be uneven."],
 ];
 
 /** How urgent the troubles of a topic are; larger is more urgent. */
-const urgency = (topic) => TROUBLES.reduce((sum, [key], i) => sum + (topic[key] ? 10 ** (3 - i) : 0), 0);
+const urgency = (topic) => TROUBLES.reduce((sum, [key], i) => sum + (topic[key] ? 10 ** (TROUBLES.length - 1 - i) : 0), 0);
 
 function status(topic) {
   const [key, kind, text, reason] = TROUBLES.find(([each]) => topic[each]) || [];
@@ -35,12 +37,20 @@ export async function open(context) {
   const count = (topic) => sizes[topic.name]?.[1] ?? -1;
   const rows = grid(
     [
-      { title: "Topic", cell: (topic) => h("span.name", topic.name), sort: (topic) => topic.name, width: "minmax(8rem, 3fr)" },
-      { title: "State", cell: status, sort: urgency, width: "minmax(4rem, 1.2fr)" },
-      { title: "Partitions", cell: (topic) => number(topic.partitions), sort: (topic) => topic.partitions, number: true, width: "5.5rem", wide: true },
+      { title: "Topic", cell: (topic) => longName(topic.name), sort: (topic) => topic.name, width: "minmax(8rem, 1fr)" },
+      {
+        title: "State",
+        cell: status,
+        sort: urgency,
+        // While all is well, the names get the room.
+        get width() {
+          return topics.some(urgency) ? "clamp(4rem, 14vw, 14rem)" : "clamp(3rem, 7vw, 4.6rem)";
+        },
+      },
+      { title: "Partitions", cell: (topic) => number(topic.partitions), sort: (topic) => topic.partitions, number: true, width: "5rem", wide: true },
       { title: "Replicas", cell: (topic) => topic.copies, sort: (topic) => topic.copies, number: true, width: "4.6rem", wide: true },
-      { title: "Offsets", cell: (topic) => (count(topic) < 0 ? "…" : `${topic.offline ? "≥ " : ""}${number(count(topic))}`), sort: count, number: true, width: "6rem" },
-      { title: "Size", cell: (topic) => (size(topic) < 0 ? "…" : bytes(size(topic))), sort: size, number: true, width: "6rem", wide: true },
+      { title: "Offsets", cell: (topic) => (count(topic) < 0 ? "…" : `${topic.offline || topic.on_silent ? "≥ " : ""}${number(count(topic))}`), sort: count, number: true, width: "6rem", wide: true },
+      { title: "Size", cell: (topic) => (size(topic) < 0 ? "…" : bytes(size(topic))), sort: size, number: true, width: "4.6rem", wide: true },
     ],
     { href: (topic) => context.link(topic.name), label: "Topics", order: { column: 1, isDown: true }, empty: "No topic matches." },
   );

@@ -3,6 +3,9 @@
 import shlex
 import sys
 
+import pytest
+
+from corral.system import extras
 from corral.system.extras import install_hint
 
 
@@ -15,3 +18,21 @@ def test_the_hint_names_interpreter_and_libraries():
 def test_without_metadata_the_hint_names_the_checkout(monkeypatch):
     monkeypatch.setattr("importlib.metadata.requires", lambda _: None)
     assert install_hint("s3").endswith("pip install '.[s3]' in the checkout of Corral")
+
+
+@pytest.mark.parametrize(
+    ("files", "command"),
+    [
+        ({"pyvenv.cfg": "home = /usr/bin\nuv = 0.13.15\n"}, "uv pip install --python {python}"),
+        ({"pyvenv.cfg": "uv = 0.13.15\n", "pipx_metadata.json": "{}"}, "pipx inject corral-next"),
+        ({"pyvenv.cfg": "home = /usr/bin\n"}, "pip --python {python} install"),
+    ],
+)
+def test_without_pip_the_hint_names_the_tool_that_made_the_environment(tmp_path, monkeypatch, files, command):
+    prefix = tmp_path / "corral-next"
+    prefix.mkdir()
+    for name, text in files.items():
+        (prefix / name).write_text(text)
+    monkeypatch.setattr(sys, "prefix", str(prefix))
+    monkeypatch.setattr(extras, "find_spec", lambda _: None)
+    assert install_hint("s3").startswith(command.format(python=shlex.quote(sys.executable)) + " 'boto3>=")

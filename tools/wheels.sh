@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Builds a wheel with the compiled module for each CPython here, into dist/. PYTHONS names others than those on the PATH.
+# On Linux for x86-64, tools/cross.py also builds each for Arm Linux.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -21,6 +22,9 @@ for python in ${PYTHONS:-python3.11 python3.12 python3.13 python3.14}; do
         auditwheel repair --wheel-dir dist "$wheel" >/dev/null
     else
         cp "$wheel" dist/
+    fi
+    if [[ $(uname -sm) == "Linux x86_64" ]]; then
+        .venv/bin/python -m tools.cross wheel "$python" dist
     fi
     built=$((built + 1))
 done

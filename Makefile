@@ -19,7 +19,7 @@ export PYTHONDONTWRITEBYTECODE =
 # The first seed for `make soak`, different each time.
 SEED ?= $(shell date +%s)
 
-.PHONY: run demo test without-c check sanitize sanitize-threads slow control soak coverage endure bench wheels clean
+.PHONY: run demo test without-c check sanitize sanitize-threads slow control soak coverage endure bench cross arm wheels clean
 
 run: $(INSTALLED)
 	@$(BIN)/corral broker --free-ports --console-port 8090 --registry-port 8081 --data-dir $(DATA) $(if $(PORT),--zookeeper-port $(PORT)) || { status=$$?; \
@@ -41,6 +41,12 @@ check: $(READY)
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 	tools/javascript/check.sh
+
+cross: $(READY)
+	$(BIN)/python -m tools.cross check
+
+arm: $(READY)
+	tools/arm.sh --numprocesses $(WORKERS) --dist loadfile $(ARGS)
 
 sanitize: $(READY)
 	tools/sanitize.sh --numprocesses $(WORKERS) $(ARGS)
@@ -110,8 +116,9 @@ $(READY): $(INSTALLED)
 	@CORRAL_REQUIRE_NATIVE=0 $(PIP) --editable '.[dev]'
 	@touch $(TESTABLE) $@
 
-# One for each Python on this machine.
-wheels:
+# For each Python on this machine, and for Arm Linux with the compiler of ziglang.
+wheels: $(INSTALLED)
+	@$(PIP) --quiet ziglang
 	tools/wheels.sh
 
 clean:

@@ -15,6 +15,8 @@ from corral.mysql.errors import ReplicationError
 from corral.mysql.schema.selection import Selection
 from corral.mysql.servers import Address
 from corral.mysql.source.row_filter import why_unusable
+from corral.schemas.kinds import SchemaError
+from corral.schemas.registry import check_registry
 from corral.system.input_files import read_input_text
 from corral.system.net.urls import parse_url
 from corral.system.settings.errors import ConfigError
@@ -41,6 +43,35 @@ MODES: Final = {
 """Debezium's settings for the form of values, and those that can be read without schemas. Corral's is the first."""
 
 
+class DecimalMode(Enum):
+    """Debezium's ``decimal.handling.mode``."""
+
+    PRECISE = "precise"
+    STRING = "string"
+    DOUBLE = "double"
+
+
+class NameMode(Enum):
+    """What replaces a character that Avro does not allow in a name."""
+
+    UNDERSCORE = "avro"
+    UNICODE = "avro_unicode"
+
+
+@dataclass(frozen=True, slots=True)
+class AvroFormat:
+    """Records in Avro, with their schemas in a registry. A task from topics needs only the registry."""
+
+    registry: str = field(repr=False)
+    decimals: DecimalMode = DecimalMode.PRECISE
+    has_precise_bigints: bool = False
+    """Whether a BIGINT UNSIGNED is a decimal, and not a long."""
+    schema_names: NameMode = NameMode.UNDERSCORE
+    field_names: NameMode = NameMode.UNDERSCORE
+    ignores_default_for_nullables: bool = True
+    """Otherwise a column's default replaces NULL, as Confluent's converter has it by default."""
+
+
 @dataclass(frozen=True, slots=True)
 class Topics:
     """Topics that get a record for each changed row."""
@@ -56,6 +87,8 @@ class Topics:
     """Whether records carry their schemas, for Kafka Connect's JsonConverter."""
     modes: Mapping[str, str] = field(default_factory=dict)
     """For topics as a source: those of :data:`MODES` that their producer is said to have."""
+    format: AvroFormat | None = None
+    """None for JSON."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -204,8 +237,41 @@ def read_task(name: str, given: Mapping[str, Any]) -> TaskSettings:
 
 
 def _read_target_topics(table: _Table) -> Topics:
-    table.only(("brokers", "prefix", "properties", "command_config", "heartbeat_s", "schemas"))
-    return _read_topics(table)
+    table.only(("brokers", "prefix", "properties", "command_config", "heartbeat_s", "schemas", "format"))
+    topics = replace(_read_topics(table), format=_read_format(table, is_written=True))
+    if topics.format is not None and topics.schemas:
+        raise table.wrong("schemas", "is for JSON: Avro has its schemas in the registry")
+    return topics
+
+
+def _read_format(topics: _Table, *, is_written: bool) -> AvroFormat | None:
+    if isinstance(name := topics.any("format"), str) and name.lower() != "json":
+        raise topics.wrong("format", 'must be "json" or { type = "avro", registry = "URL" }')
+    if name is None or isinstance(name, str):
+        return None
+    table = topics.part("format")
+    if not table.choice("type", {"json": False, "avro": True}):
+        table.end()
+        return None
+    format_ = AvroFormat(table.text("registry"))
+    # A file of client properties needs to exist only where the task runs.
+    if "://" in format_.registry:
+        try:
+            format_ = AvroFormat(check_registry(format_.registry))
+        except SchemaError as error:
+            raise ReplicationError(f"{table.at('registry')}: {error}") from None
+    if is_written:
+        names = {mode.value: mode for mode in NameMode}
+        format_ = AvroFormat(
+            format_.registry,
+            table.choice(DECIMAL_MODE, {mode.value: mode for mode in DecimalMode}, "precise"),
+            table.choice("bigint_unsigned_handling_mode", {"long": False, "precise": True}, "long"),
+            table.choice("schema_name_adjustment_mode", names, "avro"),
+            table.choice("field_name_adjustment_mode", names, "avro"),
+            table.take("ignore_default_for_nullables", bool, True),
+        )
+    table.end()
+    return format_
 
 
 def _read_source_topics(task: _Table) -> Topics | None:
@@ -214,9 +280,9 @@ def _read_source_topics(task: _Table) -> Topics | None:
         return None
     for key in sorted(task.given.keys() - _FROM_TOPICS):
         task.refuse(key, f"cannot be used if the source is topics: known are {', '.join(sorted(_FROM_TOPICS))}")
-    source.only(("brokers", "prefix", "properties", "command_config", *MODES))
+    source.only(("brokers", "prefix", "properties", "command_config", "format", *MODES))
     modes = {key: source.choice(key, {mode: mode for mode in MODES[key]}) for key in MODES if key in source}
-    return replace(_read_topics(source), modes=modes)
+    return replace(_read_topics(source), modes=modes, format=_read_format(source, is_written=False))
 
 
 def _filters(task: _Table) -> dict[str, str]:

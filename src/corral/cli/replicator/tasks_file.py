@@ -10,6 +10,8 @@ from corral.cli.output import report_errors
 from corral.mysql.errors import HopelessError
 from corral.mysql.settings import read_task
 from corral.mysql.sinks.topic_clients import portable_properties
+from corral.schemas.kinds import SchemaError
+from corral.schemas.registry import check_registry
 from corral.system.documents import parse_toml
 from corral.system.input_files import read_input
 from corral.system.settings.errors import ConfigError
@@ -37,11 +39,20 @@ def read_tasks(path: Path) -> dict[str, dict[str, Any]]:
             raise click.ClickException(f"{path}: tasks.{name} is not a table: write [tasks.{name}]")
         for side in ("source", "topics"):
             _resolve_command_config(table.get(side), path.parent)
+            _resolve_registry_file(table.get(side), path.parent)
         try:
             read_task(name, table)
         except HopelessError as error:
             raise click.ClickException(f"{path}: tasks.{error}") from error
     return tasks
+
+
+def _resolve_registry_file(topics: object, directory: Path) -> None:
+    """Make the path of a file with a registry's client properties absolute. Workers read the file themselves."""
+    format_ = topics.get("format") if isinstance(topics, dict) else None
+    if isinstance(format_, dict) and isinstance(address := format_.get("registry"), str) and "://" not in address:
+        with report_errors(SchemaError):
+            format_["registry"] = check_registry(address, directory)
 
 
 def _resolve_command_config(topics: object, directory: Path) -> None:

@@ -62,21 +62,10 @@ class ConnectSchemas:
             key = encoder.table.primary_key or ()
             for column, label in zip(encoder.table.columns, encoder.labels, strict=True):
                 fields.append(
-                    _column_schema(column, encoder.decoders) | {"field": label, "optional": column.is_nullable}
+                    column_schema(column, encoder.decoders) | {"field": label, "optional": column.is_nullable}
                 )
-        row = _struct(f"{topic}.Value", [field for field in fields if field["field"] is not None])
-        snapshot = _named("string", "data.Enum") | {"parameters": {"allowed": _SNAPSHOTS}, "default": "false"}
-        source = [field | snapshot if field["field"] == "snapshot" else field for field in _fields(_SOURCE)]
-        block = _struct("event.block", _fields("id:string total_order:int64 data_collection_order:int64"))
-        envelope = [
-            row | {"field": "before", "optional": True},
-            row | {"field": "after", "optional": True},
-            _struct("io.debezium.connector.mysql.Source", source) | {"field": "source", "version": 1},
-            block | {"field": "transaction", "optional": True, "version": 1},
-            *_fields("op:string ts_ms:int64? ts_us:int64? ts_ns:int64?"),
-        ]
-        self._key = _head(_struct(f"{topic}.Key", [fields[index] for index in key]))
-        self._value = _head(_struct(f"{topic}.Envelope", envelope) | {"version": 2})
+        self._key = _head(key_schema(topic, [fields[index] for index in key]))
+        self._value = _head(envelope_schema(topic, [field for field in fields if field["field"] is not None]))
 
     def wrap(self, record: Record) -> Record:
         """The record with schemas. A tombstone stays one, and the headers are keys."""
@@ -85,13 +74,40 @@ class ConnectSchemas:
         return key and self._key + key + b"}", value and self._value + value + b"}", headers
 
 
+def key_schema(namespace: str, fields: list[dict[str, Any]]) -> dict[str, Any]:
+    """The schema of keys with these fields."""
+    return _struct(f"{namespace}.Key", fields)
+
+
+def envelope_schema(namespace: str, fields: list[dict[str, Any]]) -> dict[str, Any]:
+    """The schema of change records whose rows have these fields."""
+    row = _struct(f"{namespace}.Value", fields)
+    snapshot = _named("string", "data.Enum") | {"parameters": {"allowed": _SNAPSHOTS}, "default": "false"}
+    source = [field | snapshot if field["field"] == "snapshot" else field for field in _fields(_SOURCE)]
+    block = _struct("event.block", _fields("id:string total_order:int64 data_collection_order:int64"))
+    envelope = [
+        row | {"field": "before", "optional": True},
+        row | {"field": "after", "optional": True},
+        _struct("io.debezium.connector.mysql.Source", source) | {"field": "source", "version": 1},
+        block | {"field": "transaction", "optional": True, "version": 1},
+        *_fields("op:string ts_ms:int64? ts_us:int64? ts_ns:int64?"),
+    ]
+    return _struct(f"{namespace}.Envelope", envelope) | {"version": 2}
+
+
+def heartbeat_schemas() -> tuple[dict[str, Any], dict[str, Any]]:
+    """The schemas of a heartbeat's key and value."""
+    name, version = "io.debezium.connector.common", {"version": 1}
+    key = _struct(f"{name}.ServerNameKey", _fields("serverName:string"))
+    return key | version, _struct(f"{name}.Heartbeat", _fields("ts_ms:int64")) | version
+
+
 def heartbeat_record(prefix: str, now_ms: int, *, has_schemas: bool) -> Record:
     """Debezium's heartbeat."""
     key, value = b'{"serverName":"%s"}' % prefix.encode(), b'{"ts_ms":%d}' % now_ms
     if has_schemas:
-        name, version = "io.debezium.connector.common", {"version": 1}
-        key = _head(_struct(f"{name}.ServerNameKey", _fields("serverName:string")) | version) + key + b"}"
-        value = _head(_struct(f"{name}.Heartbeat", _fields("ts_ms:int64")) | version) + value + b"}"
+        key_head, value_head = map(_head, heartbeat_schemas())
+        key, value = key_head + key + b"}", value_head + value + b"}"
     return key, value, None
 
 
@@ -116,7 +132,8 @@ def _fields(text: str) -> list[dict[str, Any]]:
     return [{"type": type_.rstrip("?"), "optional": type_.endswith("?"), "field": name} for name, type_ in pairs]
 
 
-def _column_schema(column: Column, decoders: Decoders) -> dict[str, Any]:
+def column_schema(column: Column, decoders: Decoders) -> dict[str, Any]:
+    """The type of a column, as far as the binlog tells it."""
     kind = column.kind
     if kind is Kind.INTEGER:
         return {"type": _INTEGERS.get(column.type, ("int64", "int64"))[bool(column.unsigned)]}

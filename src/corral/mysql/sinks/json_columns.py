@@ -82,9 +82,14 @@ def _bytes(value: bytes) -> str:
     return f'"{base64.b64encode(value).decode()}"'
 
 
-def _uuid(value: bytes) -> str:
+def uuid_text(value: bytes) -> str:
+    """The text of a UUID's 16 bytes."""
     text = value.hex()  # much faster than the class UUID
-    return f'"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"'
+    return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"
+
+
+def _uuid(value: bytes) -> str:
+    return f'"{uuid_text(value)}"'
 
 
 def _shape(value: bytes) -> str:
@@ -95,13 +100,18 @@ def _geometry(value: bytes) -> str:
     return f'{{{_shape(value)},"extensions":null}}'
 
 
-def _point(value: bytes) -> str:
+def point_coordinates(value: bytes) -> tuple[float, ...]:
+    """The x and the y of a POINT."""
     # The SRID, the byte order and the type come first. A NOT NULL column that was added to a table is empty.
-    x, y = struct.unpack_from("<2d" if value[4] else ">2d", value, 9) if value else (0.0, 0.0)
+    return struct.unpack_from("<2d" if value[4] else ">2d", value, 9) if value else (0.0, 0.0)
+
+
+def _point(value: bytes) -> str:
+    x, y = point_coordinates(value)
     return f'{{"x":{x},"y":{y},{_shape(value)}}}'
 
 
-def _float32(value: float) -> float:
+def shortest_float(value: float) -> float:
     """The shortest decimal that is the same FLOAT."""
     exact = struct.pack("<f", value)
     for digits in range(6, 10):
@@ -113,10 +123,11 @@ def _float32(value: float) -> float:
 
 
 def _vector(value: bytes) -> str:
-    return f"[{','.join(str(_float32(number)) for (number,) in struct.iter_unpack('<f', value))}]"
+    return f"[{','.join(str(shortest_float(number)) for (number,) in struct.iter_unpack('<f', value))}]"
 
 
-def _microseconds(value: str) -> int:
+def microseconds(value: str) -> int:
+    """The length of a TIME."""
     hours, minutes, seconds = value.lstrip("-").split(":")
     whole, _, fraction = seconds.partition(".")
     micros = (int(hours) * 3600 + int(minutes) * 60 + int(whole)) * 1_000_000 + int(fraction.ljust(6, "0"))
@@ -125,8 +136,8 @@ def _microseconds(value: str) -> int:
 
 _WRITERS: Final[dict[Kind, Callable[[Any], object]]] = {
     Kind.DECIMAL: _decimal,
-    Kind.FLOAT: _float32,
+    Kind.FLOAT: shortest_float,
     Kind.JSON: json_string,
-    Kind.TIME: _microseconds,
+    Kind.TIME: microseconds,
     Kind.VECTOR: _vector,
 }

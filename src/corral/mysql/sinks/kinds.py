@@ -14,8 +14,12 @@ if TYPE_CHECKING:
 
 def sink_class(settings: TaskSettings) -> type[Sink]:
     """The sink of a task."""
+    # Imported here because librdkafka takes long to load.
+    if settings.topics is not None and settings.topics.format is not None:
+        from corral.mysql.sinks.avro.sink import AvroSink
+
+        return AvroSink
     if settings.topics is not None:
-        # Imported here because librdkafka takes long to load.
         from corral.mysql.sinks.topic_sink import TopicSink
 
         return TopicSink

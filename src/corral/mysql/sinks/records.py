@@ -238,8 +238,10 @@ class RecordSink(Sink):
             encoder = self._encoder(event.table, name)
             sent = self._sent_types.get(name)
             described = self._describe(encoder, name, sent)
-            if sent is not None and sent.columns and sent.key != described.key:
-                self._discard(name, f"{name} has got another primary key", event.header, transaction)
+            is_moved = self._moves_keys(name)
+            if sent is not None and sent.columns and (is_moved or sent.key != described.key):
+                change = "another primary key" if sent.key != described.key else "keys that go to other partitions"
+                self._discard(name, f"{name} has got {change}", event.header, transaction)
                 if transaction.id and self._settings.truncates:
                     self.restart_snapshot(name)
                     if not self.wants_rows(name):
@@ -361,14 +363,23 @@ class RecordSink(Sink):
             self._tell(name, cause)
             return
         target = self._selection.target(name)
-        record = Envelopes(self._server, *name, self._clock).truncate(header, transaction)
-        self.write_truncate(target, self._encode([record], target, None), transaction.id or None)
+        if records := self._truncate_records(name, header, transaction):
+            self.write_truncate(target, records, transaction.id or None)
         for other in self._selection.sources(target):
             self._encoders.pop(other, None)
             self._note_types(other, SentTypes([], {}))
             # With ``rename``, tables can share a topic. The record removes the rows of all of them.
             if other != name and other not in also and self._source.schema(other) is not None:
                 self.restart_snapshot(other)
+
+    def _truncate_records(self, name: TableName, header: Header, transaction: Transaction) -> list[Record]:
+        """The record that says that all rows of a table are gone, if the format can have one."""
+        record = Envelopes(self._server, *name, self._clock).truncate(header, transaction)
+        return self._encode([record], self._selection.target(name), None)
+
+    def _moves_keys(self, name: TableName) -> bool:
+        """Whether a table's new encoder gives the same row a key in another partition than the last one did."""
+        return False
 
     def _tell(self, name: TableName, cause: str, column: str = "") -> None:
         log.warning("rows have changed without records (set truncates = true to get them): %s", cause)
@@ -411,12 +422,14 @@ class RecordSink(Sink):
     def _encoder(self, table: Table, name: TableName) -> RecordEncoder:
         if self._uuids is not None:
             table = self._uuids.mark(table, name)
-        names = self._selection.column_names(name)
         columns = [str(column.name) for column in table.columns]
-        hidden = self._selection.hidden_columns(name, columns)
+        labels = label_columns(self._selection, name, columns)
         if self._source.server.is_mariadb and is_hash_column(columns[-1], None):
-            hidden |= {column for column in columns if is_hash_column(column, self.schema(name))}
-        labels = [None if column in hidden else names.get(column.lower(), column) for column in columns]
+            pairs = zip(columns, labels, strict=True)
+            labels = [None if is_hash_column(column, self.schema(name)) else label for column, label in pairs]
+        return self._make_encoder(table, name, labels)
+
+    def _make_encoder(self, table: Table, name: TableName, labels: list[str | None]) -> RecordEncoder:
         tells_units = self._settings.topics is not None and not self._settings.topics.schemas
         return RecordEncoder(
             table,
@@ -431,6 +444,12 @@ class RecordSink(Sink):
     def _encode(self, records: list[Record], name: TableName, encoder: RecordEncoder | None) -> list[Record]:
         """For a sink whose records have another format than plain JSON. Without ``encoder`` they have no rows."""
         return records
+
+
+def label_columns(selection: Selection, name: TableName, columns: Sequence[str]) -> list[str | None]:
+    """The name of each of a table's columns in the records; None if it is hidden."""
+    names, hidden = selection.column_names(name), selection.hidden_columns(name, columns)
+    return [None if column in hidden else names.get(column.lower(), column) for column in columns]
 
 
 def _header_at(now_s: float) -> Header:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.kafka.client.blocking import run_blocking
 from corral.kafka.client.client import KafkaClient
@@ -14,6 +14,7 @@ from corral.kafka.client.reading.walking import committed_records, read_chunks
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.mysql.binlog.positions import Position
 from corral.mysql.errors import UnreachableError, check_version
+from corral.mysql.schema.declarations import Declaration
 from corral.mysql.schema.selection import TableName
 from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.sinks.records import SentTypes, tables_from_json, tables_to_json
@@ -26,11 +27,23 @@ if TYPE_CHECKING:
     from corral.mysql.sinks.topic_producer import TopicProducer
 
 _LIMIT_S: Final = 30.0
-_VERSION: Final = 2
+_VERSION: Final = 3
 """Of what a task stores in the topic of the positions. It is in a record of its own, which older versions pass over.
 
-A task has version 2 if its records have the text of a UUID. Workers that know only version 1 then refuse it.
+A task has version 2 if its records have the text of a UUID, and 3 if they are Avro. Workers that know only an earlier
+version then refuse it.
 """
+_AVRO_KEY: Final = b'{"avro": true}'
+"""Tasks with one prefix share these records."""
+
+
+class SchemaIds(NamedTuple):
+    """The schemas of a table's last records in Avro."""
+
+    key: int | None
+    value: int
+    checksum: int
+    """The CRC-32 of the value's schema."""
 
 
 class TopicPositions:
@@ -43,6 +56,11 @@ class TopicPositions:
         self._metadata_key = json.dumps({"task": task}).encode()
         self._uuids_key = json.dumps({"uuids": task}).encode()
         self._ids_key = json.dumps({"topic ids": task}).encode()
+        self._declarations_key = json.dumps({"declarations": task}).encode()
+        self.declarations: dict[TableName, dict[str, Declaration]] = {}
+        """Those of each table's columns, as :meth:`read` has found them."""
+        self.avro_topics: dict[str, dict[str, SchemaIds]] = {}
+        """The topics that a task has taken for Avro, with the schemas by the names of the source's tables."""
         self.topic_ids: dict[str, list[str]] = {}
         """For each topic that has got records: its id, and the id that the topic of the positions had then."""
         self._metadata: dict[str, Any] = {}
@@ -65,6 +83,11 @@ class TopicPositions:
         """Whether the task has stored that its records have the text of a UUID."""
         return _has_uuid_text(self._metadata)
 
+    @property
+    def has_avro(self) -> bool:
+        """Whether the task has stored that its records are Avro."""
+        return self._metadata.get("format") == "avro"
+
     def may_have_uuid_bytes(self, name: TableName) -> bool:
         """Whether another task with this prefix may have written the bytes of a table's UUIDs."""
         return not all(self._others.values()) and name not in self._their_text_tables
@@ -75,6 +98,7 @@ class TopicPositions:
         checkpoint = Checkpoint()
         self._kept, self._metadata, self.sent_types, self.uuid_columns = {}, {}, {}, {}
         self._others, self._their_text_tables, self.topic_ids = {}, set(), {}
+        self.declarations, self.avro_topics = {}, {}
         partition, options = TopicPartition(self.topic, 0), ReadOptions(stall_s=_LIMIT_S)
         async for chunk in read_chunks(client, partition, 0, committed_records, options, settled=True):
             for record in chunk.batches:
@@ -108,6 +132,14 @@ class TopicPositions:
             self.uuid_columns[TableName(*json.loads(key[len(self._uuids_key) :]))] = json.loads(value or b"{}")
         elif key.startswith(self._ids_key) and value:
             self.topic_ids[key[len(self._ids_key) :].decode()] = json.loads(value)
+        elif key.startswith(self._declarations_key):
+            self.declarations.pop(name := TableName(*json.loads(key[len(self._declarations_key) :])), None)
+            if value:
+                self.declarations[name] = {column: Declaration(*each) for column, each in json.loads(value).items()}
+        elif key.startswith(_AVRO_KEY):
+            self.avro_topics.pop(topic := key[len(_AVRO_KEY) :].decode(), None)
+            if value:
+                self.avro_topics[topic] = {table: SchemaIds(*ids) for table, ids in json.loads(value).items()}
         elif key.startswith(b"["):
             self._read_kept(key, value)
         elif value:
@@ -124,17 +156,18 @@ class TopicPositions:
         elif "task" in owner and end == len(key):
             self._others[owner["task"]] = _has_uuid_text(json.loads(value))
 
-    def store(self, reached: Checkpoint, partitioner: str, *, has_uuid_text: bool) -> None:
+    def store(self, reached: Checkpoint, partitioner: str, *, has_uuid_text: bool, has_avro: bool = False) -> None:
         """Write a checkpoint."""
         position = reached.position
         assert position is not None
         checkpoint = json.loads(position.to_json()) | {"copies": tables_to_json(reached.tables)}
         metadata: dict[str, Any] = {
-            "version": _VERSION if has_uuid_text else 1,
+            "version": 3 if has_avro else 2 if has_uuid_text else 1,
             "partitioner": partitioner,
             "patterns": reached.patterns,
             "binlog": position.file_identity,
         }
+        metadata |= {"format": "avro", "uuid text": has_uuid_text} if has_avro else {}
         metadata |= {"where": reached.where} if reached.where else {}
         metadata |= {"temporary": reached.temporary} if reached.temporary else {}
         metadata |= {"start_at": reached.start_at, "covered": reached.covered}
@@ -150,6 +183,19 @@ class TopicPositions:
     def store_uuid_columns(self, name: TableName, columns: dict[str, bool]) -> None:
         """Write which of a table's columns with 16 bytes are UUIDs."""
         self._write(self._uuids_key + json.dumps(name).encode(), json.dumps(columns).encode() if columns else None)
+
+    def store_declarations(self, name: TableName, columns: dict[str, Declaration] | None) -> None:
+        """Write or delete the declarations of a table's columns."""
+        key = self._declarations_key + json.dumps(name).encode()
+        self._write(key, None if columns is None else json.dumps(columns).encode())
+
+    def store_avro_topic(self, topic: str, ids: dict[str, SchemaIds] | None) -> None:
+        """Write or delete an entry of :attr:`avro_topics`."""
+        if ids is None:
+            del self.avro_topics[topic]
+        else:
+            self.avro_topics[topic] = ids
+        self._write(_AVRO_KEY + topic.encode(), None if ids is None else json.dumps(ids).encode())
 
     def store_topic_id(self, topic: str, ids: list[str]) -> None:
         """Write an entry of :attr:`topic_ids`."""
@@ -196,7 +242,7 @@ class TopicPositions:
 
 
 def _has_uuid_text(metadata: dict[str, Any]) -> bool:
-    return bool(metadata.get("version", 1) >= 2)
+    return bool(metadata.get("uuid text", metadata.get("version", 1) >= 2))
 
 
 def _checkpoint(data: bytes) -> Checkpoint:

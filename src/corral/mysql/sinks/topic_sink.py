@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.admin.cluster import describe_cluster, describe_topics
@@ -14,6 +15,7 @@ from corral.kafka.client.errors import ClientError
 from corral.kafka.client.librdkafka import JAVA_PARTITIONER
 from corral.kafka.protocol.errors import ErrorCode
 from corral.mysql.errors import ReplicationError, UnreachableError
+from corral.mysql.findings import raise_for_errors
 from corral.mysql.schema.selection import TableName
 from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.sinks.connect_schemas import ConnectSchemas, heartbeat_record
@@ -34,13 +36,14 @@ from corral.mysql.sinks.topic_clients import (
     table_of_topic,
     topic_name,
 )
+from corral.mysql.sinks.topic_formats import AVRO, JSON, check_formats, format_of
 from corral.mysql.sinks.topic_positions import TopicPositions
 from corral.mysql.sinks.topic_producer import TIMEOUTS_MS, TopicProducer, transactional_id
 from corral.mysql.sinks.uuid_columns import UuidColumns
 from corral.system.clock import REAL_CLOCK
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
     from corral.mysql.binlog.positions import Position
     from corral.mysql.findings import Finding
@@ -92,6 +95,7 @@ class TopicSink(RecordSink):
         """The topics whose ids the next commit stores."""
         self._sharing: dict[str, list[TableName]] = {}
         """The tables that the source had at the start, by their topics."""
+        self._format_checked: set[str] = set()
 
     @staticmethod
     def check(settings: TaskSettings, tables: list[TableName]) -> Iterator[Finding]:
@@ -107,6 +111,12 @@ class TopicSink(RecordSink):
         if not any(finding.is_error for finding in findings):
             yield from check_acls(settings.topics, producer_name, targets)
             yield from check_positions(settings.topics)
+            topics = settings.topics
+            names = [topic_name(topics.prefix, target) for target in targets]
+            # A run checks that again.
+            with suppress(ClientError):
+                client = KafkaClient(client_properties(topics), CLIENT_ID, fail_fast=True)
+                yield from run_blocking(client, lambda client: check_formats(client, topics, names))
 
     @staticmethod
     def peek(settings: TaskSettings) -> Checkpoint:
@@ -151,6 +161,10 @@ class TopicSink(RecordSink):
         return has_uuid and self.has_records(self._selection.target(name))
 
     def start(self, position: Position, *, is_new: bool) -> None:
+        for name in self._source.tables(self._selection):
+            self._sharing.setdefault(topic_name(self._prefix, self._selection.target(name)), []).append(name)
+        if self.checkpoint.position is None or self._positions.has_avro != (self._topics.format is not None):
+            self._check_formats(self._sharing)
         if has_uuid_text := self._has_uuid_text():
             known, store = self._positions.uuid_columns, self._positions.store_uuid_columns
             self._uuids = UuidColumns(self._source, self._selection, known, store)
@@ -158,10 +172,26 @@ class TopicSink(RecordSink):
         note = self._note(has_uuid_text=has_uuid_text)
         if self.checkpoint.position is None and self._notes is not None and self._notes.read() == note:
             self._begin_again(is_new=is_new)
-        for name in self._source.tables(self._selection):
-            self._sharing.setdefault(topic_name(self._prefix, self._selection.target(name)), []).append(name)
         for name in filter(self._selection.has, self._list_copied()):
             self._check_topic(name, position)
+
+    def _check_formats(self, names: Iterable[str]) -> None:
+        """Raises ReplicationError if one of these topics has records in another format."""
+        wanted, new = format_of(self._topics), set(names) - self._format_checked
+        if unknown := sorted(name for name in new if self._stored_format(name) != wanted):
+            with self._explained():
+                findings = run_blocking(
+                    KafkaClient(self._properties, CLIENT_ID),
+                    lambda client: check_formats(client, self._topics, unknown, self._stored_format),
+                )
+            raise_for_errors(findings)
+        self._format_checked |= new
+        for name in sorted(new):
+            if (name in self._positions.avro_topics) != (wanted == AVRO):
+                self._positions.store_avro_topic(name, {} if wanted == AVRO else None)
+
+    def _stored_format(self, topic: str) -> str | None:
+        return AVRO if topic in self._positions.avro_topics else JSON if topic in self._positions.topic_ids else None
 
     def _check_topic(self, name: TableName, position: Position) -> None:
         """Send a table again if its topic was deleted, and perhaps created again."""
@@ -246,6 +276,7 @@ class TopicSink(RecordSink):
             ):
                 if other != table:
                     raise ReplicationError(f"{other} and {table} would share the topic {topic}: rename one")
+            self._check_formats([topic])
             self._create(topic)
             if topic not in self._ids or topic not in self._positions.topic_ids:
                 self._unidentified.add(topic)
@@ -274,28 +305,28 @@ class TopicSink(RecordSink):
         """Each partition gets the record, because only there is it in order with the rows that it removes."""
         topic = topic_name(self._prefix, table)
 
-        def count_partitions() -> int:
-            # Records that wait may be the first ones, which create the topic.
-            self._producer.flush()
-            client = KafkaClient(self._properties, CLIENT_ID)
-            return len(run_blocking(client, lambda client: list_partitions(client, topic)))
-
         def write_to(partition: int) -> None:
             headers = [(_TRUNCATED, str(partition))]
             self._producer.produce(topic, [(None, value, headers) for _, value, _ in records], partition)
 
         with self._explained():
-            count = count_partitions()
+            count = self._count_partitions(topic)
             if count == 1:
                 self.write(table, records, gtid)
                 return
             self.write(table, [], gtid)  # claims the name of the topic
             # This creates a missing topic, perhaps with several partitions.
             write_to(0)
-            if not (count := count or count_partitions()):
+            if not (count := count or self._count_partitions(topic)):
                 raise UnreachableError(f"the brokers do not list the partitions of {topic}")
             for partition in range(1, count):
                 write_to(partition)
+
+    def _count_partitions(self, topic: str) -> int:
+        # Records that wait may be the first ones, which create the topic.
+        self._producer.flush()
+        client = KafkaClient(self._properties, CLIENT_ID)
+        return len(run_blocking(client, lambda client: list_partitions(client, topic)))
 
     def store_types(self, name: TableName, types: SentTypes) -> None:
         self._positions.store_types(name, types)
@@ -348,16 +379,20 @@ class TopicSink(RecordSink):
     def reach(self, checkpoint: Checkpoint, gtid: str | None) -> None:
         self._reached = checkpoint
 
+    def _heartbeat(self) -> Record:
+        return heartbeat_record(self._prefix, self._clock.wall_ms(), has_schemas=self._topics.schemas)
+
     def commit(self) -> None:
         if self._topics.heartbeat_s and self._clock.monotonic_s() >= self._heartbeat_due_s:
             self._heartbeat_due_s = self._clock.monotonic_s() + self._topics.heartbeat_s
-            heartbeat = heartbeat_record(self._prefix, self._clock.wall_ms(), has_schemas=self._topics.schemas)
-            self._create(topic := heartbeat_topic(self._prefix))
-            self._producer.produce(topic, [heartbeat])
+            self._check_formats([topic := heartbeat_topic(self._prefix)])
+            self._create(topic)
+            self._producer.produce(topic, [self._heartbeat()])
         if self._unidentified:
             self._store_topic_ids()
         has_uuid_text = self._uuids is not None
-        self._positions.store(self._reached, self._partitioner, has_uuid_text=has_uuid_text)
+        has_avro = self._topics.format is not None
+        self._positions.store(self._reached, self._partitioner, has_uuid_text=has_uuid_text, has_avro=has_avro)
         self._producer.commit()
         self._noted.clear()
         if self._notes is not None and self._notes.read() != (note := self._note(has_uuid_text=has_uuid_text)):

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
 HIDDEN: Final = "********"
 _URL: Final = "url"
+_REGISTRY: Final = "registry"
 _SECRET_NAMES: Final = frozenset({"password", "ssl_key", _URL})
 _SECRET_TABLES: Final = frozenset({"headers", "properties"})
 """Tables of which all values are secret: one may be a token."""
@@ -54,10 +55,10 @@ class Vault:
 
     def _encrypt(self, name: str, text: str) -> str:
         encrypted = _MARK + self._fernet.encrypt(text.encode()).decode()
-        if name != _URL:
+        if name not in (_URL, _REGISTRY):
             return encrypted
         if text.endswith(f"/{REDACTED}") or f"://{REDACTED}@" in text:
-            raise ConfigError(f"url: {REDACTED} stands for a part that is not shown: write the whole URL")
+            raise ConfigError(f"{name}: {REDACTED} stands for a part that is not shown: write the whole URL")
         return f"{encrypted} {_hide(name, text)}"
 
     def _decrypt(self, text: str) -> str:
@@ -80,9 +81,9 @@ def keep_secrets(new: Any, old: Any, name: str = "") -> Any:
 
 
 def _hide(name: str, text: str) -> str:
-    if name != _URL:
+    if name not in (_URL, _REGISTRY):
         return HIDDEN
-    return text.partition(" ")[2] if text.startswith(_MARK) else redact_url(text, secret_path=True)
+    return text.partition(" ")[2] if text.startswith(_MARK) else redact_url(text, secret_path=name == _URL)
 
 
 def _change_all(settings: dict[str, Any], change: Callable[[str, str], str]) -> dict[str, Any]:
@@ -93,6 +94,9 @@ def _change(value: Any, change: Callable[[str, str], str], name: str) -> Any:
     if isinstance(value, dict):
         if name in _SECRET_TABLES:
             return {key: change(name, each) if isinstance(each, str) and each else each for key, each in value.items()}
+        # Elsewhere, as in ``rename``, the key may be the name of a database.
+        if name == "format" and isinstance(registry := value.get(_REGISTRY), str) and "@" in registry:
+            return value | {_REGISTRY: change(_REGISTRY, registry)}
         return _change_all(value, change)
     if isinstance(value, list):
         return [_change(each, change, name) for each in value]

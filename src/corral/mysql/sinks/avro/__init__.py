@@ -1,0 +1,1 @@
+"""Change records in Avro, with the schemas that Debezium has with Confluent's converter."""

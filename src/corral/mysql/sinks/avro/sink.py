@@ -1,0 +1,168 @@
+"""Records in Avro in topics. A schema is registered before the first record that has it."""
+
+from __future__ import annotations
+
+import logging
+import zlib
+from typing import TYPE_CHECKING
+
+from corral.mysql.errors import ReplicationError
+from corral.mysql.sinks.avro.binary import write_long, write_string
+from corral.mysql.sinks.avro.checks import check_subjects
+from corral.mysql.sinks.avro.declared_columns import DeclaredColumns
+from corral.mysql.sinks.avro.encoder import AvroEncoder, AvroEnvelopes
+from corral.mysql.sinks.avro.names import adjust_namespace
+from corral.mysql.sinks.avro.schemas import to_avro
+from corral.mysql.sinks.avro.subjects import Subjects
+from corral.mysql.sinks.connect_schemas import envelope_schema, heartbeat_schemas
+from corral.mysql.sinks.topic_clients import heartbeat_topic, topic_name
+from corral.mysql.sinks.topic_positions import SchemaIds
+from corral.mysql.sinks.topic_sink import TopicSink
+from corral.schemas.framing import write_frame
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from corral.mysql.binlog.events import Header, Query, Transaction
+    from corral.mysql.binlog.positions import Position
+    from corral.mysql.binlog.tables import Table
+    from corral.mysql.findings import Finding
+    from corral.mysql.schema.changes import Statement
+    from corral.mysql.schema.selection import TableName
+    from corral.mysql.settings import TaskSettings
+    from corral.mysql.sinks.base import SinkContext
+    from corral.mysql.sinks.change_records import Record, RecordEncoder
+
+log = logging.getLogger("corral.replicator")
+
+
+class AvroSink(TopicSink):
+    """Registering is idempotent, so a run that repeats a transaction gives its records the same ids."""
+
+    def __init__(self, context: SinkContext) -> None:
+        super().__init__(context)
+        assert self._topics.format is not None
+        self._format = self._topics.format
+        self._subjects = Subjects(self._format)
+        self._with_new_key_schema: set[TableName] = set()
+        self._lossy: set[tuple[TableName, str]] = set()
+        """The fields that this run has found too narrow for a value."""
+
+    @staticmethod
+    def check(settings: TaskSettings, tables: list[TableName]) -> Iterator[Finding]:
+        yield from TopicSink.check(settings, tables)
+        yield from check_subjects(settings, tables)
+
+    def start(self, position: Position, *, is_new: bool) -> None:
+        positions = self._positions
+        self._declared = DeclaredColumns(
+            self._source, self._selection, positions.declarations, positions.store_declarations
+        )
+        self._declared.read_source(has_missed_ddl=not positions.has_avro)
+        super().start(position, is_new=is_new)
+
+    # Declarations
+
+    def apply_ddl(self, statement: Statement, event: Query, transaction: Transaction) -> None:
+        self._declared.follow(statement)
+        # The binlog describes a table as before if only a default has changed.
+        for name in statement.tables:
+            self._encoders.pop(name, None)
+        super().apply_ddl(statement, event, transaction)
+
+    def replace_tables(self, names: list[TableName], cause: str, position: Position) -> None:
+        for name in names:
+            self._forget(name)
+        super().replace_tables(names, cause, position)
+
+    def note_skipped(self, name: TableName) -> None:
+        self._forget(name)
+        super().note_skipped(name)
+
+    def note_diverged(self, position: Position) -> None:
+        self._declared.read_source(has_missed_ddl=True)
+        super().note_diverged(position)
+
+    def _forget(self, name: TableName) -> None:
+        self._declared.forget(name)
+        self._encoders.pop(name, None)
+
+    # Records
+
+    def _make_encoder(self, table: Table, name: TableName, labels: list[str | None]) -> RecordEncoder:
+        target = self._selection.target(name)
+        self._check_formats([topic := topic_name(self._prefix, target)])
+        encoder = AvroEncoder(
+            table,
+            labels,
+            self._server,
+            self._source.decoder,
+            topic=topic,
+            format_=self._format,
+            declarations=self._subjects.with_booleans(topic, self._declared.of(name), table, labels),
+            note_loss=lambda field, problem, is_restorable: self._note_loss(name, field, problem, is_restorable),
+            clock=self._clock,
+        )
+        value_id = self._subjects.register(f"{topic}-value", encoder.value_schema)
+        key_id = self._subjects.register(f"{topic}-key", encoder.key_schema) if encoder.key_schema else None
+        self._note_ids(name, topic, SchemaIds(key_id, value_id, zlib.crc32(encoder.value_schema.encode())))
+        encoder.use_frames(None if key_id is None else _frame(key_id), _frame(value_id))
+        return encoder
+
+    def _note_ids(self, name: TableName, topic: str, ids: SchemaIds) -> None:
+        """Compare them with those of the table's last records."""
+        known = self._positions.avro_topics.get(topic, {})
+        last = known.get(str(name), ids)
+        if last.checksum == ids.checksum and last.value != ids.value and self.has_records(self._selection.target(name)):
+            raise ReplicationError(
+                f"the registry has the id {ids.value} for the schema that records in {topic} name by {last.value}, so"
+                " consumers cannot read them. Name the registry that has their schemas, or restore it with their ids."
+                " Otherwise delete the topic, and the table gets a new snapshot"
+            )
+        if last.key != ids.key:
+            self._with_new_key_schema.add(name)
+        if known.get(str(name)) != ids:
+            self._positions.store_avro_topic(topic, known | {str(name): ids})
+
+    def _moves_keys(self, name: TableName) -> bool:
+        """A key begins with the id of its schema."""
+        if name not in self._with_new_key_schema:
+            return False
+        self._with_new_key_schema.remove(name)
+        topic = topic_name(self._prefix, self._selection.target(name))
+        log.warning("the keys of %s have a new schema id: compaction keeps each row's record with the old one", topic)
+        with self._explained():
+            return self._count_partitions(topic) > 1
+
+    def _note_loss(self, name: TableName, field: str, problem: str, is_restorable: bool) -> None:
+        cause = f"the field {field} of {name} has {problem}"
+        if (name, field) not in self._lossy:
+            self._lossy.add((name, field))
+            log.warning("%s", cause)
+        if not is_restorable:
+            self.note_unlogged(self._selection.target(name), cause, field)
+
+    def _truncate_records(self, name: TableName, header: Header, transaction: Transaction) -> list[Record]:
+        """The record gets the columns of the latest version: a schema without columns would break the subject."""
+        target = self._selection.target(name)
+        topic = topic_name(self._prefix, target)
+        fields = self._subjects.read_fields(topic)
+        if fields is None:
+            cause = f"the rows of {name} are gone, and no subject {topic}-value has a schema for the truncate record"
+            self.note_unlogged(target, cause, unless_empty=True)
+            return []
+        schema = to_avro(envelope_schema(adjust_namespace(topic, self._format.schema_names), fields))
+        frame = _frame(self._subjects.register(f"{topic}-value", schema))
+        return [AvroEnvelopes(self._server, *name, self._clock).truncate(frame, header, transaction)]
+
+    def _heartbeat(self) -> Record:
+        topic, (key, value) = heartbeat_topic(self._prefix), map(to_avro, heartbeat_schemas())
+        return (
+            _frame(self._subjects.register(f"{topic}-key", key)) + write_string(self._prefix),
+            _frame(self._subjects.register(f"{topic}-value", value)) + write_long(self._clock.wall_ms()),
+            None,
+        )
+
+
+def _frame(schema_id: int) -> bytes:
+    return write_frame(schema_id, "Avro", ())

@@ -43,7 +43,8 @@ def check_record_tables(
     if schemas and not has_positions(settings.source_topics):
         show = partial(show_create_table, partial(query, target))
         yield from check_debezium_tables({schema: show(schema.name) or "" for schema in schemas.values()})
-        yield from _check_modes(schemas.values(), settings.source_topics.modes)
+        if settings.source_topics.format is None:
+            yield from _check_modes(schemas.values(), settings.source_topics.modes)
 
 
 def _check_modes(schemas: Iterable[TableSchema], stated: Mapping[str, str]) -> Iterator[Finding]:
@@ -63,7 +64,10 @@ def check_debezium_tables(definitions: Mapping[TableSchema, str]) -> Iterator[Fi
     """What Debezium's records lose without a trace, for tables with these results of SHOW CREATE TABLE."""
     if defaults := [f"{each.name}.{name}" for each, text in definitions.items() for name in _defaults(each, text)]:
         problem = f"with its default settings, Debezium writes a column's default in place of NULL in {some(defaults)}"
-        yield Finding(False, problem, "set value.converter.replace.null.with.default=false there")
+        remedy = (
+            "set value.converter.replace.null.with.default=false there, or for Avro ignore.default.for.nullables=true"
+        )
+        yield Finding(False, problem, remedy)
     if floats := [
         f"{each.name}.{column.name}" for each in definitions for column in each.columns if column.kind is Kind.FLOAT
     ]:

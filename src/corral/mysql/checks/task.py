@@ -24,6 +24,7 @@ from corral.mysql.findings import Finding, some
 from corral.mysql.schema.selection import OWN_DATABASE, TableName
 from corral.mysql.schema.tables import read_schema, read_variable
 from corral.mysql.servers import connect, current_user, disconnect, identify, query, quoted
+from corral.mysql.sinks.avro.checks import check_avro_source
 from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.sinks.database.checkpoints import read_marks
 from corral.mysql.sinks.database.expression_settings import (
@@ -128,7 +129,7 @@ def check_tasks(tasks: Collection[TaskSettings]) -> dict[str, list[Finding]]:
 
 
 def _check_from_topics(settings: TaskSettings, topics: Topics) -> list[Finding]:
-    findings = list(check_topics(topics, ()))
+    findings = [*check_topics(topics, ()), *(check_avro_source(topics.format) if topics.format else ())]
     target = _reach("target", settings.target, findings)
     if target is None:
         return findings

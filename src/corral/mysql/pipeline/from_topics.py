@@ -286,7 +286,7 @@ class _Follower:
             return
         try:
             is_ordered = self._partitions[self._settings.selection.target(name)] == 1
-            self._applier.apply(name, message.key(), message.value(), is_ordered=is_ordered)
+            self._applier.apply(name, message.key(), message.value(), message.headers() or (), is_ordered=is_ordered)
             if self.skips:
                 self._target.flush()
         except (ValueError, ReplicationError) as error:

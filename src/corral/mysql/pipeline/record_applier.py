@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import json
 import logging
 import re
 from dataclasses import replace
@@ -13,13 +12,17 @@ from typing import TYPE_CHECKING, Any, Final
 from corral.mysql.checks.record_tables import check_debezium_tables
 from corral.mysql.errors import ReplicationError
 from corral.mysql.pipeline.field_forms import OWN_MODES, Field, find_form, is_debezium
+from corral.mysql.pipeline.record_formats import RecordDecoder
 from corral.mysql.pipeline.record_rows import ImageReader, scale_of
 from corral.mysql.schema.definitions import show_create_table
 from corral.mysql.servers import quoted
+from corral.mysql.settings import NameMode
+from corral.mysql.sinks.avro.names import adjust_name
+from corral.mysql.sinks.avro.schemas import row_schema
 from corral.mysql.sinks.topic_clients import has_positions
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Collection, Iterable, Mapping, Sequence
 
     from corral.mysql.binlog.rows import Row
     from corral.mysql.pipeline.field_forms import Check
@@ -28,6 +31,7 @@ if TYPE_CHECKING:
     from corral.mysql.sinks.database.row_statements import RowWriter
     from corral.mysql.sinks.database.target import Target
     from corral.mysql.source.database import Source
+    from corral.schemas.framing import Headers
 
 _UNAVAILABLE: Final = "__debezium_unavailable_value"
 _PLACEHOLDERS: Final = (_UNAVAILABLE, base64.b64encode(_UNAVAILABLE.encode()).decode())
@@ -46,6 +50,7 @@ class RecordApplier:
         self._tables = tables
         self._selection = selection
         self._topics = topics
+        self._decoder = RecordDecoder(topics.format)
         self._versions: dict[TableName, str] = {}
         """The ``source.version`` of each topic's last record with a row. It stands for that of a tombstone."""
         self._readers: dict[TableName, dict[tuple[object, ...], tuple[ImageReader, tuple[str, ...]]]] = {}
@@ -59,24 +64,26 @@ class RecordApplier:
         """Note that the target has committed or rolled back, so that others can alter its tables."""
         self._locked.clear()
 
-    def apply(self, name: TableName, key: bytes | None, value: bytes | None, *, is_ordered: bool) -> None:
+    def apply(
+        self, name: TableName, key: bytes | None, value: bytes | None, headers: Headers = (), *, is_ordered: bool
+    ) -> None:
         """Queue the change of a record. ``is_ordered`` tells that no other partition has rows for its target table.
 
-        Raises ValueError if the record is not understood, and ReplicationError.
+        Raises ValueError if the record is not understood, ReplicationError, and UnreachableError.
         """
-        target, identity = self._selection.target(name), _key_fields(key)
+        target, identity = self._selection.target(name), self._key_fields(key, headers)
         self._target.tables.refuse_triggers(target, lambda other: bool(self._selection.sources(other)))
         if target not in self._locked:
             self._lock_definition(name, target)
         if value is None:
             # After compaction, the tombstone may be all that is left of a delete.
-            image, schema = ({}, {}) if key is None else _unwrapped(key)
+            image, schema = ({}, {}) if key is None else self._decoder.decode(key, "key", headers)
             if identity:
                 self._target.put(*self._read(name, identity, image, schema, self._versions.get(name)), is_deleted=True)
             return
-        envelope, schema = _unwrapped(value)
+        envelope, schema = self._decoder.decode(value, "value", headers)
         operation, before, after = (envelope.get(field) for field in ("op", "before", "after"))
-        schema = next((field for field in schema.get("fields", ()) if field["field"] == "after"), {})
+        schema = row_schema(schema)
         source = envelope.get("source")
         version = str(source.get("version")) if isinstance(source, dict) else ""
         if operation != "t":
@@ -100,6 +107,15 @@ class RecordApplier:
             self._target.put(writer, row, is_deleted=False)
         else:
             raise ValueError("it is not a change record with op, before and after")
+
+    def _key_fields(self, key: bytes | None, headers: Headers) -> tuple[str, ...]:
+        """The fields that identify the row of a record; empty if its key does not tell."""
+        try:
+            image = {} if key is None else self._decoder.decode(key, "key", headers)[0]
+        except ValueError:
+            return ()
+        # Debezium also takes a unique key that allows NULL, which many rows can have.
+        return () if None in image.values() else tuple(image)
 
     def _lock_definition(self, name: TableName, target: TableName) -> None:
         """Keep ALTER TABLE out until the commit. Readers have the units, digits and members of the columns."""
@@ -161,6 +177,10 @@ class RecordApplier:
         table = self._tables.reader(schema, with_generated=True).table
         # Names of columns ignore case.
         known = {str(column.name).lower(): column for column in table.columns}
+        # ``hide`` and ``rename`` have the names of the source.
+        originals = _column_names([*fields, *identity], [*names, *(str(column.name) for column in table.columns)])
+        fields, identity = [originals[field] for field in fields], tuple(originals[field] for field in identity)
+        schemas = [{**each, "field": originals.get(each["field"], each["field"])} for each in schemas]
         columns = {}
         for field in fields:
             wanted = names.get(field.lower(), field)
@@ -209,14 +229,11 @@ def _lacks(name: TableName, target: TableName) -> ReplicationError:
     return ReplicationError(f"the target has no table {target}: create it, or exclude {name}")
 
 
-def _key_fields(key: bytes | None) -> tuple[str, ...]:
-    """The fields that identify the row of a record; empty if its key does not tell."""
-    try:
-        image = {} if key is None else _unwrapped(key)[0]
-    except ValueError:
-        return ()
-    # Debezium also takes a unique key that allows NULL, which many rows can have.
-    return () if None in image.values() else tuple(image)
+def _column_names(fields: Iterable[str], columns: Collection[str]) -> dict[str, str]:
+    """The name of each field before it was adjusted for Avro, if one of these columns explains it."""
+    exact = set(map(str.lower, columns))
+    adjusted = {adjust_name(column, mode).lower(): column for mode in NameMode for column in columns}
+    return {field: field if field.lower() in exact else adjusted.get(field.lower(), field) for field in fields}
 
 
 def _refuse_placeholders(image: dict[str, Any]) -> None:
@@ -226,16 +243,3 @@ def _refuse_placeholders(image: dict[str, Any]) -> None:
                 f"it lacks the value of {field}: set binlog_row_image=FULL at the source, `task skip`, and take a new"
                 " snapshot at the producer"
             )
-
-
-def _unwrapped(data: bytes) -> tuple[dict[str, Any], dict[str, Any]]:
-    """The payload of a key or a value, and its schema, which is empty without ``schemas.enable``."""
-    try:
-        content = json.loads(data)
-    except ValueError:
-        content = None
-    if not isinstance(content, dict):
-        raise ValueError(f"{data[:40]!r} is not a JSON object")  # noqa: TRY004 - the data is wrong, not the call
-    if content.keys() == {"schema", "payload"} and isinstance(content["payload"], dict):
-        return content["payload"], content["schema"] or {}
-    return content, {}

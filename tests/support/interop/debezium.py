@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import os
+import sys
 from typing import TYPE_CHECKING, Final
 
 from tests.support.interop.databases import PASSWORD
+from tests.support.interop.java_programs import compiled
 from tests.support.interop.peers import PEERS
 
 if TYPE_CHECKING:
@@ -34,3 +37,17 @@ def connector_settings(source: Database, database: str, prefix: str, *, has_sche
         "converter.schemas.enable": str(has_schemas).lower(),
     }
     return [f"{key}={value}" for key, value in settings.items()]
+
+
+def avro_command(source: Database, database: str, prefix: str, brokers: str, registry: str) -> list[str]:
+    """The command for a connector with Debezium's default values and Confluent's Avro converter.
+
+    Maven Central lacks that converter, so the variable CONFLUENT_CLASS_PATH must lead to it.
+    """
+    converter = os.environ.get("CONFLUENT_CLASS_PATH") or sys.exit(
+        "set CONFLUENT_CLASS_PATH to the jars of Confluent's kafka-connect-avro-converter, such as 'DIRECTORY/lib/*'"
+    )
+    command = compiled("DebeziumRecords", DEBEZIUM_JARS)
+    command[command.index("-cp") + 1] += os.pathsep + converter
+    settings = connector_settings(source, database, prefix, has_schemas=False)
+    return [*command, *settings, "decimal.handling.mode=precise", f"brokers={brokers}", f"registry={registry}"]

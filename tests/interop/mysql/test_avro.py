@@ -1,0 +1,363 @@
+"""Records in Avro are Debezium's, survive faults, and are read back."""
+
+from __future__ import annotations
+
+import io
+import json
+import re
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+import fastavro
+import pytest
+from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient
+
+from corral.mysql.checks.task import check_task
+from corral.mysql.errors import ReplicationError, UnreachableError
+from corral.mysql.settings import AvroFormat, read_task
+from corral.mysql.sinks.avro.schemas import row_schema, to_connect
+from corral.mysql.sinks.topic_producer import TopicProducer
+from corral.schemas import registry as client
+from corral.schemas.framing import write_frame
+from corral.testing import Broker, SchemaRegistry
+from tests.support.interop.databases import Database
+from tests.support.interop.replicated import LIMIT_S, Memory, Task
+from tests.support.mysql import avro_workload
+from tests.support.mysql.avro_workload import DEFAULTS, Framed, read_messages, read_recorded, with_schemas
+from tests.support.mysql.columns import COLUMNS
+from tests.support.schema_registry import json_server
+from tests.support.waiting import wait_until
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+UUID = "123e4567-e89b-12d3-a456-426614174000"
+
+
+def column(kind: str) -> str:
+    return f"c{list(COLUMNS).index(kind)}"
+
+
+def default(text: str) -> str:
+    return f"d{DEFAULTS.index(text)}"
+
+
+IN_HEX = default("VARBINARY(9) DEFAULT 0xFF01")
+DIFFERENCES = {
+    ("p.c.old", f"after.{column('YEAR')}"): (0, 2000),
+    ("p.c.new", f"after.{column('YEAR')}"): (0, 1900),
+    ("p.c.new", f"after.{column('CHAR(3) CHARACTER SET latin1')}"): ("é\x81", "é\ufffd"),
+    **{(f"p.c.{age}_defaults", f"after.{default('TINYINT DEFAULT -1')}"): (None, -1) for age in ("old", "new")},
+    **{
+        (f"{table}_defaults", f"schema.{IN_HEX}"): ("\xff\x01", "FF0")
+        for table in ("p.c.old", "p.c.new", "other-modes.c.new")
+    },
+}
+"""By topic and field: our value and Debezium's. The manual lists them."""
+
+
+class Servers:
+    """A source, a broker and a registry."""
+
+    def __init__(self, source: Database, broker: Broker, registry: SchemaRegistry) -> None:
+        self.source, self.broker, self.registry = source, broker, registry
+
+    def topics(self, prefix: str, **options: Any) -> dict[str, Any]:
+        format_ = {"type": "avro", "registry": self.registry.url, **options}
+        return {"brokers": self.broker.address, "prefix": prefix, "format": format_}
+
+    def task(self, name: str, **table: Any) -> Task:
+        """Both of its databases are the one server."""
+        task = Task(self.source, self.source, name)
+        side = {"source": {}} if "topics" in table else {"target": {}}
+        settings = read_task(name, side | table)
+        task.settings, task.notes = (
+            replace(settings, source=task.settings.source, target=task.settings.target),
+            Memory(),
+        )
+        return task
+
+    def values(self, prefix: str, table: str, count: int) -> list[Any]:
+        """The decoded values of a table, once it has so many."""
+        messages = read_messages(self.broker.address, prefix, table, count)
+        return [decode(each.value) for each in with_schemas(messages, self.registry.url)[f"{prefix}.{table}"]]
+
+    def notices(self, prefix: str) -> dict[bytes, bytes]:
+        messages = read_messages(self.broker.address, prefix, "unlogged", 1, only_last=True)
+        return {each.key(): each.value() for each in messages}
+
+
+@pytest.fixture(scope="module")
+def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
+    with (
+        Database("mysql-9", tmp_path_factory.mktemp("avro") / "s", 7) as source,
+        Broker(num_partitions=1) as broker,
+        SchemaRegistry(broker.address) as registry,
+    ):
+        yield Servers(source, broker, registry)
+
+
+def decode(framed: Framed | None) -> Any:
+    if framed is None:
+        return None
+    stream = io.BytesIO(framed.data)
+    value = fastavro.schemaless_reader(stream, fastavro.parse_schema(json.loads(framed.schema)), None)
+    assert not stream.read()
+    return value
+
+
+def copied(task: Task) -> None:
+    wait_until(lambda: task.error or (task.status and not task.status.tables_left), limit_s=LIMIT_S)
+    assert task.error is None
+
+
+def compare(ours: Framed, theirs: Framed) -> Iterator[tuple[str, tuple[Any, Any]]]:
+    """The differences of two values. The order of a schema's properties counts, as it does for its id."""
+    schemas, values = [json.loads(each.schema) for each in (ours, theirs)], [decode(ours), decode(theirs)]
+    if "op" in values[1]:
+        rows = [schema["fields"][0]["type"][1].pop("fields") for schema in schemas]
+        for left, right in zip(*rows, strict=True):
+            if json.dumps(left) != json.dumps(right):
+                yield f"schema.{right['name']}", (left.get("default"), right.get("default"))
+        # Times, the version, and what belongs to the one run of the server.
+        same = ("connector", "name", "db", "sequence", "table", "query")
+        same += ("snapshot", "server_id", "file") * (values[1]["op"] != "r") + ("row",) * (values[1]["op"] != "t")
+        for value in values:
+            value["source"] = {field: value["source"][field] for field in same}
+    assert json.dumps(schemas[0]) == json.dumps(schemas[1])
+    for part in (part for part in values[1] if not part.startswith("ts_")):
+        left, right = (value[part] if isinstance(value[part], dict) else {"": value[part]} for value in values)
+        for field in left | right:
+            if repr(left.get(field)) != repr(right.get(field)):
+                yield f"{part}.{field}", (left.get(field), right.get(field))
+
+
+def test_records_are_debeziums(servers: Servers) -> None:
+    source, theirs = servers.source, read_recorded()
+    source.run(*avro_workload.BEFORE)
+    usual = servers.task("usual", include=["c"], topics=servers.topics("p") | {"heartbeat_s": 60})
+    options = dict.fromkeys(("schema_name_adjustment_mode", "field_name_adjustment_mode"), "avro_unicode") | {
+        "decimal_handling_mode": "double",
+        "bigint_unsigned_handling_mode": "precise",
+        "ignore_default_for_nullables": False,
+    }
+    include = ["c.new_defaults", "c.new odd-name", "c.last"]
+    other = servers.task("other", include=include, topics=servers.topics("other-modes", **options))
+    # With truncates, ALTER TABLE would give snapshots, which Debezium does not take.
+    keyless = servers.task("keyless", include=["c.*_keyless"], truncates=True, topics=servers.topics("p"))
+    usual.settings = replace(usual.settings, selection=replace(usual.settings.selection, exclude=("c.*_keyless",)))
+    assert [each for each in check_task(usual.settings) if each.is_error] == []
+    with usual, other, keyless:
+        for task in usual, other, keyless:
+            copied(task)
+    # The source is ahead of the tasks by all of its DDL.
+    source.run(*avro_workload.CHANGES)
+    with usual, other, keyless:
+        read_messages(servers.broker.address, "p", "c.new_keyless", 2, only_last=True)
+        prefixes = avro_workload.DEBEZIUM_SETTINGS
+        messages = [each for prefix in prefixes for each in read_messages(servers.broker.address, prefix, "c.last", 2)]
+    ours, found = with_schemas(messages, servers.registry.url), {}
+    assert ours.keys() == theirs.keys()
+    for topic, records in theirs.items():
+        for own, record in zip(ours[topic], records, strict=True):
+            # The id and the bytes of a key decide its partition.
+            keys = [each.key and (json.dumps(json.loads(each.key.schema)), each.key.data) for each in (own, record)]
+            assert (keys[0], own.headers, own.value is None) == (keys[1], record.headers, record.value is None)
+            found |= {(topic, path): pair for path, pair in (compare(own.value, record.value) if own.value else ())}
+    assert found == DIFFERENCES
+    _assert_that_tasks_read(servers, theirs)
+
+
+def _assert_that_tasks_read(servers: Servers, theirs: dict[str, list[Any]]) -> None:
+    """A task from topics makes the source's rows of our records, and of Debezium's."""
+    source, producer = servers.source, Producer({"bootstrap.servers": servers.broker.address})
+    tables = ("old", "new", "old_more", "new_more", "new_defaults", "new odd-name")
+
+    def frame(framed: Framed | None) -> bytes | None:
+        subject = framed and f"debezium-{hash(framed.schema)}"
+        number = framed and client.register(servers.registry.url, subject, "Avro", framed.schema).id
+        return framed and write_frame(number, "Avro", ()) + framed.data
+
+    for table in tables:
+        for record in theirs[topic := f"p.c.{table.replace(' ', '_')}"]:
+            producer.produce(f"debezium{topic[1:]}", frame(record.value), frame(record.key))
+    assert not producer.flush(LIMIT_S)
+    del producer
+    found: dict[str, set[str]] = {"p": set(), "debezium": set()}
+    for prefix in found:
+        names = {table: table.replace(" ", "_") for table in tables}
+        source.run(
+            f"CREATE DATABASE {prefix}",
+            avro_workload.MODE,
+            *(f"CREATE TABLE {prefix}.`{name}` LIKE c.`{table}`" for table, name in names.items()),
+        )
+        # The columns do not take the values that Debezium has changed. The field of the last has an adjusted name.
+        changed = [f"c.new.{path.removeprefix('after.')}" for topic, path in DIFFERENCES if topic == "p.c.new"]
+        hide = [*changed, "c.new_odd-name.größe€"] if prefix == "debezium" else []
+        given = {"include": [f"c.{name}" for name in names.values()], "rename": {"c": prefix}, "hide": hide}
+        count = sum(len(theirs[f"p.c.{name}"]) for name in names.values())
+        if prefix == "p":
+            count += len(read_messages(servers.broker.address, "p", "unlogged", 1, only_last=True))
+        with servers.task(f"from-{prefix}", source=servers.topics(prefix), **given) as task:
+            wait_until(lambda: task.error or (task.status and task.status.changed_rows >= count), limit_s=LIMIT_S)  # noqa: B023
+        assert task.error is None
+        for table, name in names.items():
+            fields = [each for (each, *_) in source.run(f"SHOW COLUMNS FROM c.`{table}`")]
+            values = ", ".join(f"HEX(CAST(`{field}` AS BINARY))" for field in fields)
+            sides = (
+                source.run(f"SELECT {values} FROM {each} ORDER BY 1") for each in (f"c.`{table}`", f"{prefix}.`{name}`")
+            )
+            for rows in zip(*sides, strict=True):
+                found[prefix] |= {field for field, left, right in zip(fields, *rows, strict=True) if left != right}
+    # Records have no dates that a calendar lacks.
+    zero_dates = {column("DATE"), column("DATETIME"), column("DATETIME(3)"), column("TIMESTAMP NULL"), "zero"}
+    zero_dates |= {default(text) for text in DEFAULTS if re.match(r"DATE.*DEFAULT '?0", text)}
+    changed_by_debezium = {path.removeprefix("after.") for _, path in DIFFERENCES if path.startswith("after.")}
+    assert found == {"p": zero_dates, "debezium": zero_dates | changed_by_debezium | {"größe€"}}
+
+
+def create(servers: Servers, name: str, columns: str = "id INT PRIMARY KEY", **table: Any) -> Task:
+    """A task that has copied the row 1 of the table NAME.t, and is stopped."""
+    statements = (
+        f"CREATE DATABASE {name}",
+        f"CREATE TABLE {name}.t ({columns})",
+        f"INSERT INTO {name}.t (id) VALUES (1)",
+    )
+    servers.source.run(*statements)
+    with servers.task(name, **{"include": [name], "topics": servers.topics(name)} | table) as task:
+        read_messages(servers.broker.address, name, f"{name}.t", 1, only_last=True)
+    return task
+
+
+def test_a_task_waits_for_the_registry_and_stops_at_a_refusal(servers: Servers) -> None:
+    task, url = create(servers, "refused"), servers.registry.url
+    servers.source.run(
+        "USE refused",
+        "INSERT INTO t VALUES (2)",
+        "ALTER TABLE t ADD required INT NOT NULL",
+        "INSERT INTO t VALUES (3, 3)",
+    )
+    servers.registry.stop()
+    try:
+        assert [each.may_pass for each in check_task(task.settings) if each.is_error] == [True]
+        with task, pytest.raises(UnreachableError, match="the schema registry at"):
+            task.fail()
+    finally:
+        servers.registry.start()
+    (finding,) = (each for each in check_task(task.settings) if "subject" in each.problem)
+    assert "refused.refused.t-value would refuse" in finding.problem
+    with task, pytest.raises(ReplicationError, match=r"refused.refused.t-value does not take.*required"):
+        task.fail()
+    assert [value["after"] for value in servers.values("refused", "refused.t", 2)] == [{"id": 1}, {"id": 2}]
+    client.write_policy(url, "config", "refused.refused.t-value", {"compatibility": "NONE"})
+    with task:
+        assert [value["after"]["id"] for value in servers.values("refused", "refused.t", 3)] == [1, 2, 3]
+    assert client.list_versions(url, "refused.refused.t-value") == [1, 2]
+
+
+def test_each_change_comes_once_with_its_schema(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each run dies at its second commit, in turn before and after it. Each transaction has a commit of its own."""
+    task = create(servers, "killed", "id INT PRIMARY KEY, n INT DEFAULT 1")
+    clauses = "ALTER n SET DEFAULT 2", "ADD m INT NOT NULL DEFAULT 7, ALTER n SET DEFAULT 3"
+    for number, clause in enumerate(clauses, 2):
+        servers.source.run("USE killed", f"ALTER TABLE t {clause}", f"INSERT INTO t (id) VALUES ({number})")
+    commit, commits = TopicProducer.commit, []
+
+    def die(producer: TopicProducer) -> None:
+        commits.append(producer)
+        producer.flush()
+        if len(commits) % 4 != 2:
+            commit(producer)
+        if len(commits) % 2 == 0:
+            producer.is_open = False  # A killed process aborts nothing.
+            raise UnreachableError("killed")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(TopicProducer, "commit", die)
+        patch.setattr(TopicProducer, "is_full", True)
+        patch.setattr("corral.mysql.pipeline.pipeline.Pipeline.takes_batches", False)
+        for _ in range(7):
+            with task, pytest.raises(UnreachableError, match="killed"):
+                task.fail()
+    servers.source.run("INSERT INTO killed.t (id) VALUES (4)")
+    with task:
+        messages = read_messages(servers.broker.address, "killed", "killed.t", 4)
+    records = with_schemas(messages, servers.registry.url)["killed.killed.t"]
+    defaults = [
+        [each.get("default") for each in row_schema(to_connect(each.value.schema))["fields"]] for each in records
+    ]
+    assert defaults == [[None, 1], [None, 2], [None, 3, 7], [None, 3, 7]]
+    assert [decode(each.key)["id"] for each in records] == [1, 2, 3, 4]
+    assert client.list_versions(servers.registry.url, "killed.killed.t-value") == [1, 2, 3]
+
+
+def test_a_topic_keeps_its_format(servers: Servers) -> None:
+    task = create(servers, "mixed")
+    as_avro = task.settings
+    as_json = replace(as_avro, topics=replace(as_avro.topics, format=None))
+
+    def is_refused(settings: Any, problem: str) -> None:
+        assert any(each.is_error and problem in each.problem for each in check_task(settings))
+        for name in ("mixed", "another"):
+            task.settings = replace(settings, name=name)
+            with task, pytest.raises(ReplicationError, match=problem):
+                task.fail()
+
+    is_refused(as_json, "writes JSON, but the records in mixed.mixed.t are Avro")
+    admin = AdminClient({"bootstrap.servers": servers.broker.address})
+    admin.delete_topics(["mixed.mixed.t"])["mixed.mixed.t"].result(LIMIT_S)
+    wait_until(lambda: "mixed.mixed.t" not in admin.list_topics(timeout=LIMIT_S).topics)
+    del admin
+    task.settings = as_json
+    with task:
+        (message,) = read_messages(servers.broker.address, "mixed", "mixed.t", 1)
+    assert json.loads(message.value())["after"] == {"id": 1}
+    is_refused(as_avro, "writes Avro, but the records in mixed.mixed.t are JSON")
+
+
+def test_another_registry_is_noticed(servers: Servers) -> None:
+    task = create(servers, "moved")
+    servers.source.run("INSERT INTO moved.t VALUES (2)")
+    with json_server(lambda *_: {"id": 4711}) as url:
+        task.settings = replace(task.settings, topics=replace(task.settings.topics, format=AvroFormat(url)))
+        with task, pytest.raises(ReplicationError, match=r"has the id 4711 for the schema that records in moved"):
+            task.fail()
+
+
+def test_consumers_are_told_of_moved_keys_and_lost_values(servers: Servers) -> None:
+    servers.broker.create_topic("told.told.t", partitions=2)
+    task = create(servers, "told")
+    servers.source.run(
+        "USE told", "ALTER TABLE t MODIFY id BIGINT, ADD flag BOOLEAN", "INSERT INTO t VALUES (2, 2), (3, 0)"
+    )
+    with task:
+        servers.values("told", "told.t", 3)
+    notices = servers.notices("told")
+    assert b"keys that go to other partitions" in notices[b"told.told.t"]
+    assert b"the BOOLEAN 2 as true" in notices[b"told.told.t:flag"]
+    # A task that has not read the DDL takes the type from the subject, as when it replaces Debezium.
+    with servers.task("successor", include=["told"], topics=servers.topics("told")):
+        values = servers.values("told", "told.t", 6)
+    assert {repr(value["after"].get("flag")) for value in values} == {"None", "True", "False"}
+
+
+def test_mariadb_shows_the_same_defaults(servers: Servers, tmp_path: Path) -> None:
+    (recorded, *_) = read_recorded()["p.c.old_defaults"]
+    theirs = {each["field"]: each for each in row_schema(to_connect(recorded.value.schema))["fields"]}
+    with Database("mariadb", tmp_path / "m", 8) as source:
+        statements = [each for each in avro_workload.tables("old") if "old_defaults" in each]
+        uuids = "CREATE TABLE u (id UUID PRIMARY KEY DEFAULT UUID())", f"INSERT INTO u VALUES ('{UUID}')"
+        source.run("CREATE DATABASE c", "USE c", avro_workload.MODE, *statements, *uuids)
+        mariadb = Servers(source, servers.broker, servers.registry)
+        with mariadb.task("maria", include=["c"], topics=servers.topics("maria")):
+            assert mariadb.values("maria", "c.u", 1)[0]["after"] == {"id": UUID}
+    schema = client.read_version(servers.registry.url, "maria.c.old_defaults-value", 1)["schema"]
+    ours = {each["field"]: each for each in row_schema(to_connect(schema))["fields"]}
+    assert {field: each.get("default") for field, each in ours.items() if each != theirs[field]} == {
+        IN_HEX: "\xff\x01",
+        # MariaDB shows this one as a literal, and its JSON is text.
+        default("TEXT DEFAULT ('x')"): "x",
+        default("JSON DEFAULT (JSON_ARRAY())"): None,
+    }

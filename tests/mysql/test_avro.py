@@ -1,0 +1,201 @@
+"""The parts of records in Avro that need no server."""
+
+from __future__ import annotations
+
+import io
+import json
+from decimal import Decimal
+from types import SimpleNamespace
+from typing import Any
+
+import fastavro
+import pytest
+from cryptography.fernet import Fernet
+
+from corral.mysql.binlog.events import Change, Header, Rows, Transaction
+from corral.mysql.binlog.rows import ABSENT
+from corral.mysql.binlog.tables import Column, Kind, Table
+from corral.mysql.errors import ReplicationError, UnreachableError
+from corral.mysql.pipeline.record_formats import RecordDecoder
+from corral.mysql.schema.changes import parse_statement
+from corral.mysql.schema.declarations import Declaration
+from corral.mysql.schema.selection import Selection
+from corral.mysql.settings import AvroFormat, DecimalMode, NameMode, read_task
+from corral.mysql.sinks.avro.binary import write_bytes, write_long, write_unscaled
+from corral.mysql.sinks.avro.declared_columns import DeclaredColumns
+from corral.mysql.sinks.avro.encoder import AvroEncoder
+from corral.mysql.sinks.avro.names import adjust_namespace
+from corral.mysql.sinks.avro.schemas import to_avro, to_connect
+from corral.mysql.tasks.secrets import Vault, hide, keep_secrets
+from corral.timeline.changes import read_images
+from corral.timeline.decoding import make_decoder
+from tests.support.mysql.avro_workload import read_recorded
+from tests.support.schema_registry import json_server
+from tests.support.timeline_messages import Sent, short, store, stored_rows
+
+ID = Column(3, b"", Kind.INTEGER, name="id", is_nullable=False)
+AVRO = {"type": "avro", "registry": "http://r:1"}
+
+
+def encoder_of(*columns: Column, defaults: dict[str, str] | None = None, **options: Any) -> AvroEncoder:
+    table, labels = Table("a", "t", (ID, *columns), (0,)), [each.name for each in (ID, *columns)]
+    declarations = {name: Declaration(default=text) for name, text in (defaults or {}).items()}
+    format_ = AvroFormat("", **options)
+    encoder = AvroEncoder(
+        table, labels, "p", lambda _: bytes.decode, topic="p.a.t", format_=format_, declarations=declarations
+    )
+    encoder.use_frames(b"\0\0\0\0\1", b"\0\0\0\0\2")
+    return encoder
+
+
+def records_of(encoder: AvroEncoder, change: Change, *rows: Any) -> list[Any]:
+    return encoder.records(
+        Rows(Header(5, 0, 0, 0, 9, 0), change, encoder.table, list(rows), b""), Transaction("g", "f")
+    )
+
+
+def test_numbers_and_lengths_have_the_bytes_of_the_library() -> None:
+    def library(schema: str, value: Any) -> bytes:
+        fastavro.schemaless_writer(stream := io.BytesIO(), schema, value)
+        return stream.getvalue()
+
+    for number in {sign * 2**bits + step for bits in range(63) for sign in (1, -1) for step in (-1, 0)} | {-(2**63)}:
+        assert write_long(number) == library("long", number)
+    for size in (0, 63, 64, 8191, 8192):
+        assert write_bytes(bytes(size)) == library("bytes", bytes(size))
+    assert [write_unscaled(each)[1:].hex() for each in (0, 127, 128, -128, -129)] == ["00", "7f", "0080", "80", "ff7f"]
+
+
+def test_debeziums_schemas_survive_the_way_back() -> None:
+    """A truncate record has the columns of the subject's latest version, and must not add another one."""
+    for text in {each.value.schema for records in read_recorded().values() for each in records if each.value}:
+        assert json.dumps(json.loads(to_avro(to_connect(text)))) == text
+
+
+@pytest.mark.parametrize(
+    ("statements", "defaults"),
+    [
+        (["ALTER TABLE t CHANGE a b INT DEFAULT 3, RENAME COLUMN b TO a"], {"t": {"a": "2", "b": "3"}}),
+        (["ALTER TABLE t ALTER `a` SET DEFAULT - 1e-5, ALTER COLUMN B SET DEFAULT NULL"], {"t": {"a": "-1e-5"}}),
+        (["ALTER TABLE t ADD IF NOT EXISTS a INT DEFAULT 9, DROP b"], {"t": {"a": "1"}}),
+        (["CREATE TABLE IF NOT EXISTS t (c INT DEFAULT 9)"], {"t": {"a": "1", "b": "2"}}),
+        (["DROP TABLE t", "CREATE TABLE IF NOT EXISTS t (c INT DEFAULT x'0A')"], {"t": {"c": "0x0a"}}),
+        (["ALTER TABLE t DROP a, RENAME u"], {"u": {"b": "2"}}),
+        # The source tells of a table that the task has not followed.
+        (["RENAME TABLE t TO u, _t_gho TO t"], {"u": {"a": "1", "b": "2"}, "t": {"shown": "'7"}}),
+        (["DROP DATABASE d"], {}),
+        (
+            [
+                (
+                    "ALTER TABLE t MODIFY a INT COLUMN_FORMAT DEFAULT DEFAULT 4 REFERENCES p (id)"
+                    " ON DELETE SET DEFAULT,"
+                    " MODIFY b CHAR(9) DEFAULT N'x' \"y\" COMMENT 'DEFAULT 1', ADD c SERIAL, DEFAULT CHARSET latin1,"
+                    " ADD d INT SERIAL DEFAULT VALUE, ADD e INT AS (DEFAULT(a) + 1),"
+                    " ADD f DATE DEFAULT DATE '2020-01-02'"
+                )
+            ],
+            {"t": {"a": "4", "b": "'xy", "f": "'2020-01-02"}},
+        ),
+    ],
+)
+def test_defaults_follow_the_ddl(statements: list[str], defaults: dict[str, Any]) -> None:
+    stored: dict[Any, Any] = {}
+    source = SimpleNamespace(query=lambda _: [(b"", b"CREATE TABLE `t` (`shown` int DEFAULT '7')")])
+    declared = DeclaredColumns(source, Selection(("d",), ("d._*",)), {}, stored.__setitem__)
+    for text in ("CREATE TABLE t (a INT DEFAULT 1, b INT DEFAULT 2, KEY (a))", *statements):
+        declared.follow(parse_statement(text, "d"))
+    assert defaults == {
+        name.table: {column: each.default for column, each in columns.items() if each.default}
+        for name, columns in stored.items()
+        if columns is not None
+    }
+
+
+@pytest.mark.parametrize(
+    ("kind", "metadata", "literal", "default"),
+    [
+        (Kind.INTEGER, b"", "9007199254740993", 9007199254740993),
+        (Kind.INTEGER, b"", "0x10", 16),
+        (Kind.INTEGER, b"", "'no number", None),
+        (Kind.BITS, b"\0\1", "5", "\5"),
+        (Kind.TIME, b"\0", "0", 0),
+        (Kind.TIME, b"\0", "'10:30", 37_800_000_000),
+        (Kind.DATE, b"", "19700103", 2),
+        (Kind.DATETIME, b"\0", "'1970-1-2 0:00", 86_400_000),
+        (Kind.DECIMAL, b"\5\2", "1.005", "1.01"),
+    ],
+)
+def test_other_spellings_of_a_default(kind: Kind, metadata: bytes, literal: str, default: Any) -> None:
+    column = Column(8, metadata, kind, name="c")
+    schema = encoder_of(column, defaults={"c": literal}, decimals=DecimalMode.STRING).value_schema
+    assert json.loads(schema)["fields"][0]["type"][1]["fields"][1]["default"] == default
+
+
+def test_what_avro_cannot_have() -> None:
+    assert adjust_namespace("1p.shop.2024-orders", NameMode.UNDERSCORE) == "_1p.shop._2024_orders"
+    twins = [Column(3, b"", Kind.INTEGER, name=name) for name in ("a b", "a_b")]
+    with pytest.raises(ReplicationError, match=r"a b and a_b of a\.t would both be the Avro field a_b"):
+        encoder_of(*twins)
+    encoder = encoder_of(*twins, field_names=NameMode.UNICODE)
+    with pytest.raises(ReplicationError, match="binlog_row_image=FULL"):
+        records_of(encoder, Change.UPDATE, ((1, 1, 1), (1, ABSENT, 2)))
+
+
+@pytest.mark.slow
+def test_the_timeline_and_a_task_read_the_records(tmp_path: Any) -> None:
+    encoder = encoder_of(
+        Column(246, b"\x09\2", Kind.DECIMAL, name="amount"), Column(18, b"\6", Kind.DATETIME, name="at")
+    )
+    rows = [
+        (number, Decimal(text), "2024-03-15 00:00:00.000001") for number, text in enumerate(("1.25", "-7.00", "3.50"))
+    ]
+    records = [
+        *records_of(encoder, Change.INSERT, *rows),
+        *records_of(encoder, Change.UPDATE, (rows[0], (9, Decimal("2.25"), rows[0][2]))),
+        *records_of(encoder, Change.DELETE, rows[1]),
+    ]
+    (theirs, *_) = read_recorded()["p.c.new_more"]
+    schemas = {"1": encoder.key_schema, "2": encoder.value_schema, "3": theirs.key.schema, "4": theirs.value.schema}
+    with json_server(lambda _, parts, __: {"schema": schemas[parts[-1]]} if parts[-1] in schemas else None) as url:
+        format_ = {"type": "avro", "registry": url, "changes": True}
+        given = short(format=format_, time="at", measures={"n": "count", "amount": "sum(amount)"})
+        store(tmp_path, given, [[Sent(value, number, key) for number, (key, value, _) in enumerate(records)]])
+        (image,) = read_images(
+            make_decoder(given.format), "t", b"\0\0\0\0\3" + theirs.key.data, b"\0\0\0\0\4" + theirs.value.data
+        )
+        assert (image.row["a"], bool(image.key)) == (Decimal("-1.28"), True)
+        decoder = RecordDecoder(AvroFormat(url))
+        assert decoder.decode(b"\4", "key", [("__key_schema_id", b"\0\0\0\0\1")])[0] == {"id": 2}
+        for damaged in (b"\0\0\0\0\5\2", b"\0\0\0\0\1\2\2"):
+            with pytest.raises(ReplicationError, match="its key cannot be read"):
+                decoder.decode(damaged, "key")
+    assert stored_rows(tmp_path, "SELECT __time::VARCHAR, n, amount") == [("2024-03-15 00:00:00", 2, 5.75)]
+    with pytest.raises(UnreachableError):
+        decoder.decode(records[0][1], "value")
+    with pytest.raises(ValueError, match="if it is Avro, add format"):
+        RecordDecoder(None).decode(records[0][1], "value")
+
+
+@pytest.mark.parametrize(
+    ("topics", "message"),
+    [
+        ({"format": "avro"}, 'format must be "json" or'),
+        ({"format": {"type": "avro"}}, "registry is missing"),
+        ({"format": AVRO | {"registry": "ftp://r"}}, "not the address of a schema registry"),
+        ({"format": AVRO | {"type": "json"}}, "registry is not known"),
+        ({"format": AVRO | {"decimals": "string"}}, "decimals is not known"),
+        ({"format": AVRO, "schemas": True}, "schemas is for JSON"),
+    ],
+)
+def test_a_format_is_refused(topics: dict[str, Any], message: str) -> None:
+    with pytest.raises(ReplicationError, match=message):
+        read_task("a", {"source": {}, "topics": {"brokers": "b:1", "prefix": "p"} | topics})
+
+
+def test_the_password_of_the_registry_is_secret() -> None:
+    settings = {"topics": {"format": AVRO | {"registry": "https://ann:hush@r/path"}}, "rename": {"registry": "a@b"}}
+    vault = Vault(Fernet.generate_key())
+    stored = vault.encrypt(settings)
+    assert "hush" not in json.dumps([stored, shown := hide(stored)])
+    assert shown == settings | {"topics": {"format": AVRO | {"registry": "https://***@r/path"}}}
+    assert vault.decrypt(vault.encrypt(stored)) == keep_secrets(shown, settings) == settings

@@ -1,6 +1,7 @@
-"""The replicator with a backlog: `python -m bench.change_records [debezium] [memory]`.
+"""The replicator with a backlog: `python -m bench.change_records [debezium] [avro] [memory]`.
 
 debezium: the replicator and Debezium's embedded engine write the same changes of MySQL 8.4 to one broker, in turn.
+avro: the same in Avro, with one registry. CONFLUENT_CLASS_PATH must lead to the jars of Confluent's Avro converter.
 memory: the replicator alone catches up with a long backlog, to topics and to a database. With ten million rows,
 the servers need about a quarter of an hour on two cores for the database alone.
 """
@@ -20,7 +21,7 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, TopicPartition
 from tests.support.interop.databases import Database
-from tests.support.interop.debezium import DEBEZIUM_JARS, connector_settings
+from tests.support.interop.debezium import DEBEZIUM_JARS, avro_command, connector_settings
 from tests.support.interop.java_programs import compiled
 from tests.support.interop.peers import QUIET_JVM, REPOSITORY
 
@@ -30,7 +31,7 @@ from bench.harness.bench import say
 from bench.harness.processes import cpu_seconds, peak_resident_mib
 from bench.harness.report import Section, Table, number
 from bench.harness.results import Result
-from corral.testing import Broker
+from corral.testing import Broker, SchemaRegistry
 
 _STALL_S = 120.0
 _PROGRESS_S = 30.0
@@ -115,28 +116,33 @@ def _records(opened: ExitStack, broker: Broker, prefix: str) -> Callable[[], int
     return lambda: consumer.get_watermark_offsets(TopicPartition(f"{prefix}.shop.t", 0), _STALL_S)[1]
 
 
-def _to_topics(opened: ExitStack, source: Database, broker: Broker, prefix: str) -> Side:
-    command = replicator_command(source, {"topics": {"brokers": broker.address, "prefix": prefix}}, prefix)
+def _to_topics(opened: ExitStack, source: Database, broker: Broker, prefix: str, registry: str = "") -> Side:
+    format_ = {"format": {"type": "avro", "registry": registry}} if registry else {}
+    command = replicator_command(source, {"topics": {"brokers": broker.address, "prefix": prefix, **format_}}, prefix)
     return opened.enter_context(_started(command, _records(opened, broker, prefix)))
 
 
-def beside_debezium(source: Database, broker: Broker, rows: int, rounds: int) -> list[Result]:
-    """The first round of each kind warms the JVM up, and does not count."""
+def beside_debezium(source: Database, broker: Broker, rows: int, rounds: int, registry: str = "") -> list[Result]:
+    """The first round of each kind warms the JVM up, and does not count. With a registry, records are Avro."""
     measured = []
     _create(source, *_ORDERS)
-    java = [part for part in compiled("DebeziumRecords", DEBEZIUM_JARS) if part not in QUIET_JVM]
-    java[1:1] = _CONNECT_JVM
-    java += [*connector_settings(source, "shop", "theirs", has_schemas=False), *_DEBEZIUM_TUNING]
+    suffix = "_avro" if registry else ""
+    if registry:
+        java = avro_command(source, "shop", f"theirs{suffix}", broker.address, registry)
+    else:
+        java = compiled("DebeziumRecords", DEBEZIUM_JARS)
+        java += [*connector_settings(source, "shop", "theirs", has_schemas=False), f"brokers={broker.address}"]
+    java = [java[0], *_CONNECT_JVM, *(part for part in java[1:] if part not in QUIET_JVM), *_DEBEZIUM_TUNING]
     with ExitStack() as opened:
-        ours = _to_topics(opened, source, broker, "ours")
-        theirs = _started([*java, f"brokers={broker.address}"], _records(opened, broker, "theirs"))
+        ours = _to_topics(opened, source, broker, f"ours{suffix}", registry)
+        theirs = _started(java, _records(opened, broker, f"theirs{suffix}"))
         sides = ours, opened.enter_context(theirs)
         for title, size, total in (
             ("transactions of 1000 rows", 1000, rows),
             ("transactions of 10 rows", 10, rows // 2),
             ("transactions of 1 row", 1, rows // 4),
         ):
-            result = Result("debezium", str(size), title)
+            result = Result(f"debezium{suffix}", str(size), title)
             for turn in range(rounds + 1):
                 say(f"{title}, round {turn} of {rounds}")
                 counts = [side.count() + total for side in sides]
@@ -197,8 +203,9 @@ def main() -> None:
         source = opened.enter_context(Database("mysql-8.4", directory / "source", 1, _QUICK_COMMITS))
         broker = opened.enter_context(Broker(properties=_RETENTION))
         tables = []
-        if "debezium" in arguments.parts:
-            measured = beside_debezium(source, broker, arguments.rows, arguments.rounds)
+        for part in (part for part in ("debezium", "avro") if part in arguments.parts):
+            registry = opened.enter_context(SchemaRegistry(broker.address)).url if part == "avro" else ""
+            measured = beside_debezium(source, broker, arguments.rows, arguments.rounds, registry)
             tables.append(results.table(measured))
             for result in measured if arguments.save else ():
                 results.save(result)

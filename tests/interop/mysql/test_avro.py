@@ -309,7 +309,6 @@ def test_a_topic_keeps_its_format(servers: Servers) -> None:
     admin = AdminClient({"bootstrap.servers": servers.broker.address})
     admin.delete_topics(["mixed.mixed.t"])["mixed.mixed.t"].result(LIMIT_S)
     wait_until(lambda: "mixed.mixed.t" not in admin.list_topics(timeout=LIMIT_S).topics)
-    del admin
     task.settings = as_json
     with task:
         (message,) = read_messages(servers.broker.address, "mixed", "mixed.t", 1)

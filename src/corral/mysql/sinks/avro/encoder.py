@@ -171,7 +171,7 @@ class AvroEncoder(RecordEncoder):
         if any(row[index] is ABSENT for row in rows for index in self._columns):
             raise ReplicationError(
                 f"the log lacks values of a row of {self.table.schema}.{self.table.name}, and Avro needs all: set"
-                " binlog_row_image=FULL in the session that wrote it, `task skip`, and take a new snapshot"
+                " binlog_row_image=FULL in the session that wrote it, skip the transaction, and take a new snapshot"
             )
 
 

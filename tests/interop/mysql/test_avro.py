@@ -21,6 +21,7 @@ from corral.mysql.sinks.topic_producer import TopicProducer
 from corral.schemas import registry as client
 from corral.schemas.framing import write_frame
 from corral.testing import Broker, SchemaRegistry
+from tests.support.cli.recommendations import follow
 from tests.support.interop.databases import Database
 from tests.support.interop.replicated import LIMIT_S, Memory, Task
 from tests.support.mysql import avro_workload
@@ -248,10 +249,10 @@ def test_a_task_waits_for_the_registry_and_stops_at_a_refusal(servers: Servers) 
         servers.registry.start()
     (finding,) = (each for each in check_task(task.settings) if "subject" in each.problem)
     assert "refused.refused.t-value would refuse" in finding.problem
-    with task, pytest.raises(ReplicationError, match=r"refused.refused.t-value does not take.*required"):
+    with task, pytest.raises(ReplicationError, match=r"refused.refused.t-value does not take.*required") as refusal:
         task.fail()
     assert [value["after"] for value in servers.values("refused", "refused.t", 2)] == [{"id": 1}, {"id": 2}]
-    client.write_policy(url, "config", "refused.refused.t-value", {"compatibility": "NONE"})
+    follow(refusal.value, "schema config", "NONE", url)
     with task:
         assert [value["after"]["id"] for value in servers.values("refused", "refused.t", 3)] == [1, 2, 3]
     assert client.list_versions(url, "refused.refused.t-value") == [1, 2]

@@ -44,9 +44,10 @@ class Subjects:
                     self._ids[subject, schema] = registry.register(self._format.registry, subject, "Avro", schema).id
             except SchemaError as error:
                 raise ReplicationError(
-                    f"the subject {subject} does not take the table's schema, so no record with it was written. Prepare"
-                    " the consumers for it, set the subject's compatibility level to NONE (or its mode to READWRITE),"
-                    f" and start the task again: {error}"
+                    f"the subject {subject} does not take the table's schema, so no record with it was written. If it"
+                    " is incompatible, prepare the consumers for it, allow it with"
+                    f" `corral schema config {subject} --level NONE --schema-registry URL`, start the task, and set the"
+                    f" level back. The cause: {error}"
                 ) from error
         return self._ids[subject, schema]
 

@@ -1,13 +1,17 @@
 """Canonical texts, verdicts with their reasons, and schemas that are refused."""
 
+import base64
 import json
+import random
 import re
 
 import pytest
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
 from corral.registry.errors import Code, RegistryError
 from corral.registry.formats.base import Source
-from corral.registry.formats.parsing import compare, parse
+from corral.registry.formats.parsing import compare, load, parse
+from tests.support.random_schema_texts import avro_text, json_schema, protobuf_text
 
 
 def parsed(kind, schema, *imports):
@@ -30,7 +34,21 @@ def message(body):
     return f'syntax = "proto3"; message M {{ {body} }}'
 
 
+def with_default(kind, default):
+    return record() | {"fields": [{"name": "a", "type": kind, "default": default}]}
+
+
+def ring(length, last):
+    """Definitions of which each refers to the next one."""
+    links = {f"d{n}": thing(next={"$ref": f"#/definitions/d{(n + 1) % length}"}) for n in range(length)}
+    links[f"d{length - 1}"]["properties"]["value"] = last
+    return {"$ref": "#/definitions/d0", "definitions": links}
+
+
 TEXT, SELF = {"type": "string"}, {"$ref": "#"}
+ENUM = {"type": "enum", "name": "x.E", "symbols": ["A"]}
+EITHER = [{"type": "object", "required": [name]} for name in "ab"]
+NOT_X = {"patternProperties": {"^(?!x)": TEXT}}
 
 
 @pytest.mark.parametrize(
@@ -40,6 +58,13 @@ TEXT, SELF = {"type": "string"}, {"$ref": "#"}
         ("AVRO", record(a=["null", record("S", b="int")]), record(a=record("S", b="long")), ["R.a.b TYPE_MISMATCH"]),
         ("AVRO", record(a="int"), record(), ["R.a READER_FIELD_MISSING_DEFAULT_VALUE"]),
         ("AVRO", record("n.New") | {"aliases": ["Old"]}, record("n.Old"), []),
+        ("AVRO", ["null", "int", ENUM | {"name": "y.E"}], ["null", ENUM], ["union MISSING_UNION_BRANCH"]),
+        ("AVRO", ["null", ENUM | {"name": "y.E"}], ["null", ENUM], []),
+        ("JSON", {"oneOf": [TEXT, {"anyOf": [*EITHER, {"type": "null"}]}]}, {"oneOf": [{"anyOf": EITHER}]}, []),
+        ("JSON", {"oneOf": EITHER}, {"anyOf": EITHER}, ["# COMBINED_TYPE_CHANGED"]),
+        ("JSON", thing(False, a=TEXT) | NOT_X, thing(False) | NOT_X, []),
+        ("JSON", thing(False, x={"type": "null"}) | NOT_X, thing(False) | NOT_X, []),
+        ("JSON", thing(False, a={"type": "null"}) | NOT_X, thing(False) | NOT_X, ["#/properties/a TYPE_CHANGED"]),
         ("JSON", thing(False, a=TEXT, next=SELF), thing(False, next=SELF), []),
         ("JSON", thing(a=TEXT), thing(), ["#/properties/a PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL"]),
         ("JSON", thing(False), thing(False, a=TEXT), ["#/properties/a PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL"]),
@@ -66,6 +91,91 @@ def test_a_verdict_names_field_and_reason(kind, reader, writer, problems):
     assert not compare(reader, reader)
 
 
+@pytest.mark.parametrize(
+    ("kind", "default", "fault"),
+    [
+        ("string", None, "default null is not a value of its type, string"),
+        ("int", "0", "not a value"),
+        ("int", 2**31, "not a value"),
+        ("long", True, "not a value"),
+        (["null", "int"], "null", "not a value of its type, null or int"),
+        ({"type": "array", "items": "int"}, None, "not a value"),
+        ({"type": "map", "values": "int"}, {"k": "v"}, "not a value"),
+        (ENUM, "B", "not a value"),
+        (record("S", b="int"), {}, "not a value"),
+        ("R", {}, "not a value"),
+        ([record("S", b="int"), "null"], None, "put its own branch first"),
+        (["null", "int"], 0, None),
+        (["string", "null"], None, None),
+        ("double", "NaN", None),
+        (record("S", b="int"), {"b": 1}, None),
+    ],
+)
+def test_a_wrong_default_counts_only_where_the_reader_needs_it(kind, default, fault):
+    reader = parsed("AVRO", with_default(kind, default))
+    problems = compare(reader, parsed("AVRO", record()))
+    assert [(problem.path, fault in problem.reason) for problem in problems] == ([("R.a", True)] if fault else [])
+    assert not reader.objection
+    assert not compare(reader, parsed("AVRO", record(a=kind, gone="int")))
+
+
+@pytest.mark.parametrize("count", [50, pytest.param(3000, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("kind", ["AVRO", "JSON", "PROTOBUF"])
+def test_every_schema_is_compatible_with_itself(kind, count):
+    for seed in range(count):
+        rng = random.Random(seed)
+        if kind == "JSON":
+            # The second pair has a change beside the equal part.
+            part = json_schema(rng)
+            pairs = [(part, part | {"description": "2"}), (thing(False, a=part, b=TEXT), thing(False, a=part))]
+            texts = [[json.dumps(each) for each in pair] for pair in pairs[: 1 if '"#"' in json.dumps(part) else 2]]
+        else:
+            text = avro_text(seed, rng) if kind == "AVRO" else protobuf_text(rng)[0]
+            texts = [[text, load(Source(kind, text)).normalized]]
+        for reader, writer in texts:
+            assert not compare(load(Source(kind, reader)), load(Source(kind, writer))), reader
+
+
+def test_a_long_ring_of_definitions_is_compared():
+    narrow, wide = (load(Source("JSON", json.dumps(ring(500, {"type": each})))) for each in ("integer", "number"))
+    assert not compare(wide, narrow)
+    (problem,) = compare(narrow, wide)
+    assert (problem.code, problem.path[-17:], len(problem.path)) == ("TYPE_NARROWED", "/properties/value", 1000)
+
+
+@pytest.mark.slow
+def test_a_pattern_that_backtracks_is_stopped():
+    patterns = {"patternProperties": {"^(?!x)(a+)+$": TEXT}}
+    with pytest.raises(RegistryError, match="takes too long"):
+        compare(parsed("JSON", thing(**{"a" * 60 + "!": TEXT}) | patterns), parsed("JSON", thing() | patterns))
+
+
+def test_a_descriptor_lacks_only_the_imports_and_options_that_are_not_defined():
+    field = (
+        'string a = 1 [(validate.rules).string.min_len = 1, deprecated = true, (confluent.field_meta).doc = "kept"];'
+    )
+    schema = parsed("PROTOBUF", message(field) + 'import "validate/validate.proto"; option (scalapb.options) = {};')
+    file = FileDescriptorProto.FromString(base64.b64decode(schema.formatted("serialized")))
+    assert (file.dependency, file.HasField("options")) == (["confluent/meta.proto"], False)
+    assert file.message_type[0].field[0].options.SerializeToString() == b"\x18\x01\x82\x44\x06\x0a\x04kept"
+
+
+@pytest.mark.parametrize(
+    ("body", "objection"),
+    [
+        ("google.protobuf.Timestamp at = 1;", "does not import"),
+        ("int32 a = 1; int32 b = 1;", "cannot load"),
+        ("reserved 1 to 3; int32 a = 3;", "reserved"),
+        ("repeated string a = 1 [packed = true];", "packed"),
+    ],
+)
+def test_a_stored_protobuf_schema_with_a_fault_is_served_and_can_be_followed(body, objection):
+    stored = parsed("PROTOBUF", message(body))
+    assert objection in stored.objection
+    assert stored.formatted("serialized")
+    assert not compare(parsed("PROTOBUF", message("")), stored)
+
+
 def test_protobuf_survives_the_way_through_text_and_descriptor():
     text = r"""syntax = "proto2"; package a.b; import "confluent/meta.proto"; option java_package = "ä\"";
         message T {}
@@ -83,28 +193,26 @@ def test_protobuf_survives_the_way_through_text_and_descriptor():
         service S { rpc T (stream .a.b.T) returns (M) { option deprecated = true; } }"""
     first = parsed("PROTOBUF", text)
     second = parsed("PROTOBUF", first.formatted("serialized"))
-    assert (second.normalized, second.file) == (first.normalized, first.file)
+    assert (second.normalized, second.identity) == (first.normalized, first.identity)
+    assert parsed("PROTOBUF", second.text).identity == first.identity
     assert "default = 1e20" in first.text
+
+
+def test_the_text_of_a_descriptor_keeps_the_index_behind_a_group():
+    file = FileDescriptorProto(message_type=[{"name": "M", "nested_type": [{"name": "G"}, {"name": "Inner"}]}])
+    file.message_type[0].field.add(name="g", number=1, type="TYPE_GROUP", type_name=".M.G", label="LABEL_OPTIONAL")
+    text = parsed("PROTOBUF", base64.b64encode(file.SerializeToString()).decode()).text
+    assert ("group G" in text, parsed("PROTOBUF", text).indexes[0, 1]) == (True, "M.Inner")
 
 
 def test_the_explicit_map_entries_of_confluents_texts_are_maps():
     entry = "repeated .M.TagsEntry tags = 1; message TagsEntry {\n  option map_entry = true;\n"
     entry += "string key = 1; bool value = 2; }"
-    assert "map<string, bool> tags = 1;" in parsed("PROTOBUF", message(entry)).text
+    assert "map<string, bool> tags = 1;" in parsed("PROTOBUF", message(entry)).normalized
     # Java finds the message of a record by counting those in the text.
     followed = parsed("PROTOBUF", message(entry + " message Inner {}"))
     assert re.findall(r"message (\w+)", followed.text) == ["M", "TagsEntry", "Inner"]
     assert re.findall(r"message (\w+)", followed.normalized) == ["M", "Inner"]
-
-
-def test_confluents_options_are_found_from_any_package():
-    field = 'bool b = 1 [(confluent.field_meta) = { doc: "(confluent.field_meta)" }];'
-    assert field in parsed("PROTOBUF", message(field) + "package io.confluent.examples;").text
-
-
-def test_an_import_cannot_replace_a_part_of_the_compiler(monkeypatch):
-    monkeypatch.setenv("PYTHONPATH", ".")
-    parsed("PROTOBUF", message(""), ("grpc_tools/__init__.py", "not Python"), ("compiled/a.proto", message("")))
 
 
 def test_the_lenient_policy_still_compares_the_values_of_maps():
@@ -129,6 +237,8 @@ def test_a_stored_schema_need_not_satisfy_its_metaschema(draft):
     [
         ("AVRO", ["int", "int"]),
         ("AVRO", record(a="Absent")),
+        ("AVRO", record(a=ENUM, b=ENUM | {"symbols": ["B"]})),
+        ("AVRO", '"int" /* open'),
         ("AVRO", '{"type": "int", "doc": "\\ud800"}'),
         pytest.param("AVRO", "[" * 100_000, id="deep"),
         pytest.param("JSON", '{"not":' * 200 + "{}" + "}" * 200, id="deep"),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import threading
 from collections import OrderedDict
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -26,6 +27,9 @@ from corral.schemas.registry import find_latest, load_schema
 from corral.system.input_files import read_input_text
 
 _GIVEN_MAX: Final = 200
+
+FindStored = Callable[[SchemaId], Schema | None]
+"""Gives the registry's schema with an id, if there is one."""
 
 
 class Decoder(Protocol):
@@ -99,12 +103,12 @@ class Schemas:
         """
         frame = frame_in_headers(part, headers)
         if given is not None:
-            return decode_with_own_schema(given, part, data, frame)
+            return decode_with_own_schema(given, part, data, frame, self._find_stored)
         if self.registry is not None and (frame is not None or has_prefix(data)):
             schema_id, _ = read_id(data if frame is None else frame)
             schema = self._find_by_id(self.registry, schema_id)
             if isinstance(schema, Schema):
-                return _decode_framed(schema, part, data, frame)._replace(schema_id=schema_id)
+                return _decode_framed(schema, part, data, frame, lambda _: schema)._replace(schema_id=schema_id)
             if wanted != "auto":
                 raise schema.with_traceback(None)
         local = self._find_in_folder(topic, part)
@@ -143,7 +147,12 @@ class Schemas:
     def encoder_by_header(self, part: str, frame: bytes) -> Encoder:
         """What encodes with the schema that a header names. Raises SchemaError."""
         schema = self._require(read_id(frame)[0])
-        return Encoder(schema, read_message_path(frame, schema.kind)[0], headers=((header_name(part), frame),))
+        path = schema.locate(read_message_path(frame, schema.kind)[0])
+        return Encoder(schema, path, headers=((header_name(part), frame),))
+
+    def _find_stored(self, schema_id: SchemaId) -> Schema | None:
+        schema = None if self.registry is None else self._find_by_id(self.registry, schema_id)
+        return schema if isinstance(schema, Schema) else None
 
     def _require(self, schema_id: SchemaId) -> Schema:
         if self.registry is None:
@@ -197,22 +206,39 @@ class Schemas:
         return None
 
 
-def decode_with_own_schema(own: Encoder, part: str, data: bytes, header: bytes | None) -> Decoded:
+def decode_with_own_schema(
+    own: Encoder, part: str, data: bytes, header: bytes | None, find_stored: FindStored = lambda _: None
+) -> Decoded:
     """The data may or may not come from a registry's serializer. No Protobuf message begins with byte 0."""
     schema = own.schema
     if header is not None or (schema.kind == "Protobuf" and has_prefix(data)):
-        return _decode_framed(schema, part, data, header)
+        return _decode_framed(schema, part, data, header, find_stored)
     try:
         return Decoded(schema.decode(data, own.message_path), own)
     except SchemaError:
         if not has_prefix(data):
             raise
-        return _decode_framed(schema, part, data, None)
+        return _decode_framed(schema, part, data, None, find_stored)
 
 
-def _decode_framed(schema: Schema, part: str, data: bytes, header: bytes | None) -> Decoded:
+def _decode_framed(schema: Schema, part: str, data: bytes, header: bytes | None, find_stored: FindStored) -> Decoded:
+    frame = data if header is None else header
+    path, end = read_message_path(frame, schema.kind)
+    content = data[end:] if header is None else data
+    if schema.locator is not None and (len(path) > 1 or schema.locator.is_ambiguous(path)):
+        path = _locate(schema, find_stored(read_id(frame)[0]), path, content)
     if header is not None:
-        path, _ = read_message_path(header, schema.kind)
-        return Decoded(schema.decode(data, path), Encoder(schema, path, headers=((header_name(part), header),)))
-    path, end = read_message_path(data, schema.kind)
-    return Decoded(schema.decode(data[end:], path), Encoder(schema, path, data[:end]))
+        return Decoded(schema.decode(content, path), Encoder(schema, path, headers=((header_name(part), header),)))
+    return Decoded(schema.decode(content, path), Encoder(schema, path, data[:end]))
+
+
+def _locate(schema: Schema, stored: Schema | None, path: tuple[int, ...], content: bytes) -> tuple[int, ...]:
+    """The indexes refer to the registry's text, which may count nested messages differently from the user's file."""
+    if stored is schema:
+        return schema.locate(path)
+    if stored is not None:
+        located = stored.locate(path)
+        for name, each in stored.messages.items():
+            if each == located and name in schema.messages:
+                return schema.messages[name]
+    return schema.locate(path, content)

@@ -1,35 +1,32 @@
-"""Avro: the text that Java's ``Schema.toString`` gives, and the specification's rules of schema resolution."""
+"""Avro: the text that Java's ``Schema.toString`` gives, and what Java's parser refuses."""
 
 from __future__ import annotations
 
+import functools
+import hashlib
 import json
 import re
-from collections import Counter
+import weakref
+from collections import ChainMap, Counter
+from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final, Self
 
 import fastavro
 
-from corral.registry.formats.base import NAMES_MAX, Comparison, Parsed, Problem, dump_json, load_json
+from corral.registry.formats.avro_rules import Graph, kind_of, label_of, resolve
+from corral.registry.formats.base import NAMES_MAX, NESTING_MAX, Parsed, dump_json, dump_json_with, load_json
 from corral.schemas.avro_reading import drop_invalid_decimal
+from corral.schemas.avro_source import INNER, NAMED, PRIMITIVES, define_at_first_use, full_name, without_comments
 from corral.schemas.kinds import SchemaError
+from corral.system.documents import check_json
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable, MutableMapping
 
-    from corral.registry.formats.base import Source
+    from corral.registry.formats.base import Problem, Source
 
-_PRIMITIVES: Final = ("null", "boolean", "int", "long", "float", "double", "bytes", "string")
-_NAMED: Final = ("record", "error", "enum", "fixed")
 _OF_NAMED_TYPES: Final = ("name", "namespace", "doc", "aliases", "fields", "symbols", "size")
 """Java drops these keys from other types."""
-_INNER: Final = {"array": "items", "map": "values"}
-_PROMOTED_FROM: Final = {
-    "long": ("int",),
-    "float": ("int", "long"),
-    "double": ("int", "long", "float"),
-    "bytes": ("string",),
-    "string": ("bytes",),
-}
 _KEY_ORDER: Final = {
     "record": ("type", "name", "namespace", "doc", "fields"),
     "enum": ("type", "name", "namespace", "doc", "symbols", "default"),
@@ -39,43 +36,100 @@ _KEY_ORDER: Final = {
     "map": ("type", "values"),
 }
 _NAME: Final = re.compile(r"[^\W\d]\w*")
+_NUMBER: Final = re.compile(r"-?[0-9]{1,20}(?:\.[0-9]+)?(?:[eE][-+]?[0-9]{1,2})?")
 _NAMESPACE_MAX: Final = 1000
 """Every name and alias within a namespace repeats it."""
+
+_imports_in_use: weakref.WeakValueDictionary[tuple[str, ...], _Linker] = weakref.WeakValueDictionary()
 
 
 class AvroSchema(Parsed):
     """A graph of types: a union is a list, any other type a dict. Names and aliases are full names."""
 
     def __init__(self, source: Source) -> None:
-        self._types: dict[str, Any] = {}
-        self._imported: set[str] = set()
-        self._field_names: list[str] = []
-        for _, text in source.imports:
-            self._link(load_json(text), "")
-            self._imported = set(self._types)
-        self._field_names.clear()
-        self.objection = None
-        self.root = self._link(load_json(source.text), "")
-        self.names = self._field_names[-NAMES_MAX:]
-        self.text = dump_json(_write(self.root, "", set(self._imported), sort=False))
-        self.normalized = dump_json(_write(self.root, "", set(self._imported), sort=True))
-        resolved = _write(self.root, "", set(), sort=False)
-        self._resolved, self.identity = dump_json(resolved), dump_json(resolved, sort=True)
+        self._imports = _link_imports(tuple(text for _, text in source.imports))
+        linker = _Linker(self._imports.types)
+        self.root = linker.link(source.text)
+        self.names = linker.field_names[-NAMES_MAX:]
+        self.objection = linker.objection
+        self.size = 15 * len(source.text)
+        self._imported = linker.imported_names
+        self._graph = Graph(self.root)
+        self._former_texts: tuple[str, ...] = ()
+
+    @functools.cached_property
+    def text(self) -> str:
+        """See the base class."""
+        return dump_json_with(_java_double, _write(self.root, "", self._imported(), sort=False))
+
+    @functools.cached_property
+    def normalized(self) -> str:
+        """See the base class."""
+        return dump_json_with(_java_double, _with_float_defaults(_write(self.root, "", self._imported(), sort=True)))
+
+    @functools.cached_property
+    def identity(self) -> bytes:
+        """See the base class."""
+        return hashlib.sha256(
+            dump_json(_with_float_defaults(_write(self.root, "", set(), sort=True))).encode()
+        ).digest()
+
+    def verify(self) -> None:
+        """See the base class."""
+        if self._former_texts:
+            return
+        # A type that was used before its definition has moved, and the text may now be too deep to be read again.
+        check_json(self.text, nesting_max=NESTING_MAX)
+        _ = self.normalized
+        written = (_write(self.root, "", self._imported(), sort=sort) for sort in (False, True))
+        former_texts = tuple(dump_json(_with_float_defaults(each)) for each in written)
+        resolved = dump_json(_write(self.root, "", set(), sort=False))
         try:
-            # As in Confluent's registry, a default may have the wrong type: many schemas in use have one.
-            fastavro.parse_schema(
-                json.loads(self._resolved, object_hook=drop_invalid_decimal), _ignore_default_error=True
-            )
+            # A default of the wrong type does harm only when a reader needs it, which the rules find out.
+            schema = define_at_first_use(json.loads(resolved, object_hook=drop_invalid_decimal), is_for_fastavro=True)
+            fastavro.parse_schema(schema, _ignore_default_error=True)
         except Exception as error:
             raise SchemaError(str(error)) from None
+        self._former_texts = former_texts
+
+    def former_text(self, *, normalize: bool) -> str | None:
+        """Its numbers were written as by Python."""
+        return self._former_texts[normalize]
 
     def formatted(self, name: str) -> str | None:
         """See the base class."""
-        return self._resolved if name == "resolved" else None
+        return dump_json_with(_java_double, _write(self.root, "", set(), sort=False)) if name == "resolved" else None
 
     def problems_reading(self, writer: Self, *, is_lenient: bool) -> Iterable[Problem]:
         """See the base class."""
-        return _Resolution().compare(self.root, writer.root, _label(self.root).rpartition(".")[2])
+        return resolve(self._graph, writer._graph)
+
+
+def _link_imports(texts: tuple[str, ...]) -> _Linker:
+    if (linker := _imports_in_use.get(texts)) is None:
+        linker = _Linker({})
+        for text in texts:
+            linker.link(text)
+        _imports_in_use[texts] = linker
+    return linker
+
+
+class _Linker:
+    """Turns texts into graphs. It changes no imported type, so that schemas can share them."""
+
+    def __init__(self, imported: MutableMapping[str, Any]) -> None:
+        self.types: MutableMapping[str, Any] = ChainMap({}, imported) if imported else {}
+        self.field_names: list[str] = []
+        self.objection: str | None = None
+        self._defined: set[str] = set()
+
+    def link(self, text: str) -> Any:
+        self._defined = set()
+        return self._link(define_at_first_use(load_json(without_comments(text)), self.types), "")
+
+    def imported_names(self) -> set[str]:
+        """The types that the last text has not defined."""
+        return self.types.keys() - self._defined
 
     def _link(self, node: Any, namespace: str) -> Any:
         """Also refuses what Java refuses and fastavro accepts, because Java's clients could not load it."""
@@ -83,35 +137,35 @@ class AvroSchema(Parsed):
             branches = [self._link(branch, namespace) for branch in node]
             if any(isinstance(branch, list) for branch in branches):
                 raise SchemaError("a union contains a union")
-            _require_unique(map(_label, branches), "a union")
+            _require_unique(map(label_of, branches), "a union")
             return branches
         node = {"type": node} if isinstance(node, str) else node
         kind = _member(node, "type", str)
-        if kind not in _NAMED:
+        if kind not in NAMED:
             node = {key: value for key, value in node.items() if key not in _OF_NAMED_TYPES}
-        if kind in _PRIMITIVES:
+        if kind in PRIMITIVES:
             return node
-        if kind in _INNER:
-            return node | {_INNER[kind]: self._link(_member(node, _INNER[kind], object), namespace)}
-        if kind in _NAMED:
+        if kind in INNER:
+            return node | {INNER[kind]: self._link(_member(node, INNER[kind], object), namespace)}
+        if kind in NAMED:
             return self._define(node, namespace)
-        if named := self._types.get(_full_name(kind, namespace)) or self._types.get(kind):
+        if named := self.types.get(full_name(kind, namespace)) or self.types.get(kind):
             return named
         raise SchemaError(f"the type {kind} is not defined")
 
     def _define(self, node: dict[str, Any], namespace: str) -> dict[str, Any]:
         if node.get("namespace") is not None:
             namespace = _member(node, "namespace", str)
-        name = node["name"] = _full_name(_member(node, "name", str), namespace)
+        name = node["name"] = full_name(_member(node, "name", str), namespace)
         namespace, _, short = name.rpartition(".")
         if len(namespace) > _NAMESPACE_MAX:
             raise SchemaError(f"a namespace has more than {_NAMESPACE_MAX} characters")
         self._check_names([short], name)
-        if name in _PRIMITIVES or (name in self._types and name not in self._imported):
+        if name in PRIMITIVES or name in self._defined:
             raise SchemaError(f"the type {name} is defined twice")
-        self._imported.discard(name)
-        self._types[name] = node
-        node["aliases"] = [_full_name(alias, namespace) for alias in _aliases(node)]
+        self._defined.add(name)
+        self.types[name] = node
+        node["aliases"] = [full_name(alias, namespace) for alias in _aliases(node)]
         if node["type"] == "enum":
             self._check_names(_member(node, "symbols", list), name)
         elif node["type"] == "fixed":
@@ -120,7 +174,7 @@ class AvroSchema(Parsed):
         else:
             names = [_member(field, "name", str) for field in _member(node, "fields", list)]
             self._check_names(names, name)
-            self._field_names += names
+            self.field_names += names
             for field in node["fields"]:
                 field |= {"type": self._link(_member(field, "type", object), namespace), "aliases": _aliases(field)}
                 if str(field.get("order", "ignore")).lower() not in ("ascending", "descending", "ignore"):
@@ -157,32 +211,20 @@ def _require_unique(names: Iterable[str], owner: str) -> None:
             raise SchemaError(f"{owner} has {name} twice")
 
 
-def _full_name(name: str, namespace: str) -> str:
-    return (name if "." in name else f"{namespace}.{name}").removeprefix(".")
-
-
 def _relative(name: str, namespace: str) -> str:
     space, _, short = name.rpartition(".")
     return short if space == namespace else name
 
 
-def _kind(node: Any) -> str:
-    return "union" if isinstance(node, list) else "record" if node["type"] == "error" else str(node["type"])
-
-
-def _label(node: Any) -> str:
-    return str(node["name"]) if _kind(node) in _NAMED else _kind(node)
-
-
 def _write(node: Any, namespace: str, defined: set[str], *, sort: bool) -> Any:
     """A type as JSON. Those in ``defined`` appear by name."""
-    kind = _kind(node)
+    kind = kind_of(node)
     if kind == "union":
         return [_write(branch, namespace, defined, sort=sort) for branch in node]
     members = dict(node)
-    if kind in _INNER:
-        members[_INNER[kind]] = _write(node[_INNER[kind]], namespace, defined, sort=sort)
-    elif kind in _NAMED:
+    if kind in INNER:
+        members[INNER[kind]] = _write(node[INNER[kind]], namespace, defined, sort=sort)
+    elif kind in NAMED:
         if node["name"] in defined:
             return _relative(node["name"], namespace)
         defined.add(node["name"])
@@ -198,9 +240,35 @@ def _write(node: Any, namespace: str, defined: set[str], *, sort: bool) -> Any:
 
 def _write_field(field: dict[str, Any], namespace: str, defined: set[str], *, sort: bool) -> dict[str, Any]:
     members = field | {"type": _write(field["type"], namespace, defined, sort=sort)}
-    if _kind(field["type"]) in ("float", "double") and type(field.get("default")) is int:
-        members["default"] = float(field["default"]) if abs(field["default"]) < 2**53 else field["default"]
+    if "order" in field:
+        members["order"] = str(field["order"]).lower()
+    if kind_of(field["type"]) in ("float", "double") and _NUMBER.fullmatch(str(field.get("default"))):
+        members["default"] = float(default) if isinstance(default := field["default"], str) else default
     return _in_order(members, "field", sort=sort)
+
+
+def _java_double(number: float) -> str:
+    """A number as Java's ``Double.toString`` prints it."""
+    if not number or 1e-3 <= abs(number) < 1e7:
+        return repr(number)
+    digits, _, exponent = f"{Decimal(repr(number)).normalize():e}".partition("e")
+    return f"{digits if '.' in digits else f'{digits}.0'}E{int(exponent)}"
+
+
+def _with_float_defaults(written: Any) -> Any:
+    """Change the default 0 of a double to 0.0, and return the schema. Versions of Java's library differ in that."""
+    pending = [written]
+    while pending:
+        if isinstance(node := pending.pop(), list):
+            pending += node
+        elif isinstance(node, dict):
+            pending += [node[INNER[node["type"]]]] if node["type"] in INNER else ()
+            for field in node["fields"] if kind_of(node) == "record" else ():
+                pending.append(kind := field["type"])
+                is_float = (kind["type"] if isinstance(kind, dict) else kind) in ("float", "double")
+                if is_float and type(field.get("default")) is int and abs(field["default"]) < 2**53:
+                    field["default"] = float(field["default"])
+    return written
 
 
 def _in_order(members: dict[str, Any], kind: str, *, sort: bool) -> dict[str, Any]:
@@ -208,60 +276,8 @@ def _in_order(members: dict[str, Any], kind: str, *, sort: bool) -> dict[str, An
     keys = [key for key in _KEY_ORDER.get(kind, ("type",)) if key in members] + (
         sorted(members) if sort else [*members]
     )
-    if sort and kind in (*_NAMED, "field"):
+    if not isinstance(members.get("doc", ""), str):
+        members["doc"] = None
+    if sort and kind in (*NAMED, "field"):
         members["aliases"] = sorted(members["aliases"])
     return {key: members[key] for key in keys if key not in implied or members[key] != implied[key]}
-
-
-def _has_name_of(reader: Any, writer: Any) -> bool:
-    """Namespaces do not count, except in an alias."""
-    return reader["name"].rpartition(".")[2] == writer["name"].rpartition(".")[2] or writer["name"] in reader["aliases"]
-
-
-class _Resolution(Comparison[Any]):
-    """The codes are those of Apache Avro's checker."""
-
-    def differences(self, reader: Any, writer: Any) -> Iterator[Problem]:
-        kind = _kind(reader)
-        if isinstance(writer, list):
-            for branch in writer:
-                yield from self.compare(reader, branch)
-        elif kind == "union":
-            yield from self._union(reader, writer)
-        elif kind != _kind(writer):
-            if _kind(writer) not in _PROMOTED_FROM.get(kind, ()):
-                yield Problem("", "TYPE_MISMATCH", f"{_label(writer)} cannot be read as {_label(reader)}")
-        elif kind in _INNER:
-            yield from self.compare(reader[_INNER[kind]], writer[_INNER[kind]], "[]")
-        elif kind in _NAMED and not _has_name_of(reader, writer):
-            yield Problem("", "NAME_MISMATCH", f"{reader['name']} has neither the name nor the alias {writer['name']}")
-        elif kind == "fixed" and reader["size"] != writer["size"]:
-            yield Problem("", "FIXED_SIZE_MISMATCH", f"the size {writer['size']} cannot be read as {reader['size']}")
-        elif kind == "enum" and "default" not in reader:
-            if missing := ", ".join(sorted({*writer["symbols"]} - {*reader["symbols"]})):
-                yield Problem("", "MISSING_ENUM_SYMBOLS", f"the reader's enum has no default, and lacks {missing}")
-        elif kind == "record":
-            yield from self._fields(reader, writer)
-
-    def _union(self, reader: list[Any], writer: Any) -> Iterator[Problem]:
-        closest = [branch for branch in reader if _label(branch) == _label(writer)]
-        self.count_step(len(reader) // 8)
-        if all(self.compare(branch, writer) for branch in closest + reader):
-            if closest:
-                yield from self.compare(closest[0], writer)
-            else:
-                yield Problem("", "MISSING_UNION_BRANCH", f"the reader's union has no branch for {_label(writer)}")
-
-    def _fields(self, reader: Any, writer: Any) -> Iterator[Problem]:
-        written = {field["name"]: field["type"] for field in writer["fields"]}
-        self.count_step(len(written) + len(reader["fields"]))
-        for field in reader["fields"]:
-            step = f".{field['name']}"
-            names = [name for name in dict.fromkeys([field["name"], *field["aliases"]]) if name in written]
-            if len(names) > 1:
-                yield Problem(step, "NAME_MISMATCH", f"its aliases match several fields: {', '.join(names)}")
-            elif names:
-                yield from self.compare(field["type"], written[names[0]], step)
-            elif "default" not in field:
-                reason = "the writer lacks this field, and the reader has no default for it"
-                yield Problem(step, "READER_FIELD_MISSING_DEFAULT_VALUE", reason)

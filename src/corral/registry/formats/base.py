@@ -7,13 +7,16 @@ import math
 import re
 import time
 from abc import ABC, abstractmethod
-from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, NoReturn, Self, TypeVar
+from collections.abc import Generator
+from decimal import Decimal
+from json.encoder import encode_basestring
+from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, NoReturn, Self, TypeAlias, TypeVar
 
 from corral.schemas.kinds import SchemaError
 from corral.system.documents import parse_json
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable
 
 N = TypeVar("N")
 
@@ -24,6 +27,7 @@ _STEPS_MAX: Final = 500_000
 """About a second. Unions of unions could otherwise keep a thread busy for hours."""
 _CPU_MAX_S: Final = 10.0
 """For steps that are dear themselves, such as those with a huge enum or pattern."""
+_PATH_MAX: Final = 1000
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 
 
@@ -47,18 +51,43 @@ class Problem(NamedTuple):
 
 
 class Parsed(ABC):
-    """A valid schema."""
+    """A schema that can be compared. All else is computed when it is first used, because most are old versions."""
 
-    text: str
-    """The canonical text, which is stored."""
-    normalized: str
-    """Also without the differences of order that have no meaning."""
-    identity: str
-    """The same for all texts that count as one schema."""
+    size: int
+    """About how many bytes it takes, without the imports that it shares with other schemas."""
     names: Iterable[str] = ()
     """Some words that every text of this schema contains."""
+    indexes: object = None
+    """How records name their part of the schema. The texts of one schema can differ in this."""
     objection: str | None = None
     """Why it cannot be a new version. Older registries have stored such schemas, and their subjects keep working."""
+
+    @property
+    @abstractmethod
+    def text(self) -> str:
+        """The canonical text, which is stored."""
+
+    @property
+    @abstractmethod
+    def normalized(self) -> str:
+        """The text without the differences of order that have no meaning."""
+
+    @property
+    @abstractmethod
+    def identity(self) -> object:
+        """What is equal for all texts that count as one schema."""
+
+    @abstractmethod
+    def verify(self) -> None:
+        """Set ``objection``, and prepare the texts. Raises SchemaError or ValueError."""
+
+    def is_stored_as(self, stored: Self, *, normalize: bool) -> bool:
+        """Whether a client that has this schema can use the id of a stored one."""
+        return stored.identity == self.identity or (normalize and stored.normalized == self.normalized)
+
+    def former_text(self, *, normalize: bool) -> str | None:
+        """The canonical text of earlier versions of this registry, if it is known and may differ."""
+        return None
 
     @abstractmethod
     def problems_reading(self, writer: Self, *, is_lenient: bool) -> Iterable[Problem]:
@@ -69,8 +98,18 @@ class Parsed(ABC):
         return None
 
 
+class _Pair(NamedTuple):
+    reader: Any
+    writer: Any
+
+
+Rules: TypeAlias = Generator[Problem | _Pair, Any, None]
+"""Yields problems. Through :meth:`Comparison.problems` it also yields the pairs whose problems it needs."""
+Query: TypeAlias = Generator[_Pair, Any, list[Problem]]
+
+
 class Comparison(ABC, Generic[N]):
-    """Compares two graphs of types, which may have cycles, with a bounded amount of work."""
+    """Compares two graphs of types, which may have cycles and long paths, with a bounded amount of work."""
 
     def __init__(self) -> None:
         self._accepted: dict[tuple[int, int], None] = {}
@@ -84,27 +123,61 @@ class Comparison(ABC, Generic[N]):
         if self._steps > _STEPS_MAX or time.thread_time() > self._cpu_end_s:
             raise SchemaError("the schemas are too complex to compare")
 
-    def compare(self, reader: N, writer: N, step: str = "") -> list[Problem]:
-        """The problems of a pair of nodes, with ``step`` before their paths."""
-        self.count_step()
-        pair, known = (id(reader), id(writer)), len(self._accepted)
-        if pair not in self._accepted and pair not in self._refused:
-            # Within its own comparison a pair counts as compatible. If it is not, what relied on that is forgotten.
-            self._accepted[pair] = None
-            if problems := list(dict.fromkeys(self.differences(reader, writer)))[:PROBLEMS_MAX]:
-                self._refused[pair] = problems
-                while len(self._accepted) > known:
-                    self._accepted.popitem()
-        return [problem._replace(path=step + problem.path) for problem in self._refused.get(pair, ())]
+    def run(self, reader: N, writer: N, step: str = "") -> list[Problem]:
+        """The problems of a pair of nodes, with ``step`` before their paths. Its stack is a list, not Python's."""
+        stack: list[tuple[tuple[int, int], int, Rules, dict[Problem, None]]]
+        stack = [((0, 0), 0, self.compare(reader, writer, step), {})]
+        response: list[Problem] | None = None
+        while True:
+            pair, known, rules, problems = stack[-1]
+            try:
+                item, response = rules.send(response), None
+            except StopIteration:
+                stack.pop()
+                response = list(problems)[:PROBLEMS_MAX]
+                if not stack:
+                    return response
+                if response:
+                    # What relied on this pair being compatible is forgotten.
+                    self._refused[pair] = response
+                    while len(self._accepted) > known:
+                        self._accepted.popitem()
+                continue
+            if isinstance(item, Problem):
+                problems[item] = None
+                continue
+            self.count_step()
+            pair = id(item.reader), id(item.writer)
+            if item.reader is item.writer or pair in self._accepted or pair in self._refused:
+                response = self._refused.get(pair, [])
+            else:
+                stack.append((pair, len(self._accepted), self.differences(*item), {}))
+                # Within its own comparison a pair counts as compatible.
+                self._accepted[pair] = None
+
+    def problems(self, reader: N, writer: N, step: str = "") -> Query:
+        """For the rules: ``yield from`` gives the problems of a pair, with ``step`` before their paths."""
+        found = yield _Pair(reader, writer)
+        return [problem._replace(path=_shortened(step + problem.path)) for problem in found]
+
+    def compare(self, reader: N, writer: N, step: str = "") -> Rules:
+        """For the rules: yields the problems of a pair as their own."""
+        yield from (yield from self.problems(reader, writer, step))
 
     @abstractmethod
-    def differences(self, reader: N, writer: N) -> Iterator[Problem]:
+    def differences(self, reader: N, writer: N) -> Rules:
         """The rules. Paths are relative to the pair."""
 
 
-def load_json(text: str | bytes) -> Any:
+def _shortened(path: str) -> str:
+    return path if len(path) <= _PATH_MAX else f"{path[: _PATH_MAX // 2 - 3]}...{path[-_PATH_MAX // 2 :]}"
+
+
+def load_json(text: str | bytes, parse_float: Callable[[str], object] | None = None) -> Any:
     """Strict JSON of limited depth. Raises ValueError."""
-    document = parse_json(text, nesting_max=NESTING_MAX, parse_constant=_refuse_number, parse_float=_finite)
+    document = parse_json(
+        text, nesting_max=NESTING_MAX, parse_constant=_refuse_number, parse_float=parse_float or _finite
+    )
     level = [document]
     while level:
         inner: list[Any] = []
@@ -120,6 +193,21 @@ def load_json(text: str | bytes) -> Any:
 def dump_json(document: object, *, sort: bool = False) -> str:
     """Without white space."""
     return json.dumps(document, separators=(",", ":"), ensure_ascii=False, sort_keys=sort)
+
+
+def dump_json_with(show_number: Callable[[Any], str], document: object, *, sort: bool = False) -> str:
+    """As :func:`dump_json`, with a function that prints floats and Decimals. The library takes none."""
+
+    def dump(node: object) -> str:
+        if isinstance(node, str):
+            return encode_basestring(node)
+        if isinstance(node, dict):
+            return f"{{{','.join(f'{dump(key)}:{dump(node[key])}' for key in (sorted(node) if sort else node))}}}"
+        if isinstance(node, list):
+            return f"[{','.join(map(dump, node))}]"
+        return show_number(node) if isinstance(node, float | Decimal) else json.dumps(node)
+
+    return dump(document)
 
 
 def _finite(text: str) -> float:

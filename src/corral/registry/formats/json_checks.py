@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import functools
+import json
+import re
 from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import unquote
 
 from jsonschema import Draft7Validator, ValidationError, validators
 from referencing import Registry
@@ -16,6 +19,11 @@ if TYPE_CHECKING:
 
 _OBJECTS_MAX: Final = 50_000
 _URIS_LENGTH_MAX: Final = 16 << 20
+_REFERENCE: Final = re.compile(r'"\$ref": "([^"]*)"')
+_UNREAD_KEYWORDS: Final = ("examples", "$comment", "contentMediaType", "contentEncoding", "$anchor")
+"""Confluent's clients take any value for these."""
+_UNCHECKED_RULES: Final = ("uniqueItems", "minItems", "minimum", "exclusiveMinimum", "dependencies")
+"""Rules of the metaschemas that they do not apply, such as that ``required`` is not empty."""
 
 
 def draft_of(document: Any) -> Any:
@@ -45,7 +53,13 @@ def require_bounded(document: Any) -> None:
 
 
 def violation(document: Any) -> str | None:
-    """The first place that does not satisfy the metaschema."""
+    """The first place that does not satisfy the metaschema, as far as Confluent's clients depend on it."""
+    if isinstance(document, dict) and isinstance(definitions := document.get("definitions"), dict):
+        # They read a definition only through a reference.
+        used = {
+            unquote(step) for reference in _REFERENCE.findall(json.dumps(document)) for step in reference.split("/")
+        }
+        document = document | {"definitions": {name: definitions[name] for name in definitions if name in used}}
     error = next(_metaschema(draft_of(document)).iter_errors(document), None)
     return None if error is None else f"#/{'/'.join(map(str, error.absolute_path))}: {error.message}"[:1000]
 
@@ -54,14 +68,14 @@ def violation(document: Any) -> str | None:
 def _metaschema(draft: Any) -> Any:
     def unmarked(schema: dict[str, Any]) -> dict[str, Any]:
         # At each `$schema` the library would go back to its own validator.
-        return {key: value for key, value in schema.items() if key != "$schema"}
+        kept = {key: value for key, value in schema.items() if key != "$schema"}
+        return kept | {"properties": kept.get("properties", {}) | {key: {} for key in _UNREAD_KEYWORDS}}
 
     registry: Any = Registry()
     for uri, resource in validators.SPECIFICATIONS.items():
         specification = specification_with(resource.contents["$schema"])
         registry = registry.with_resource(uri, specification.create_resource(unmarked(resource.contents)))
-    # A repeated item does no harm, and the library compares all pairs to find one.
-    bounded = validators.extend(draft, {"anyOf": _any_of, "uniqueItems": lambda *_: ()})
+    bounded = validators.extend(draft, {"anyOf": _any_of, **dict.fromkeys(_UNCHECKED_RULES, lambda *_: ())})
     return bounded(unmarked(draft.META_SCHEMA), registry=registry.crawl())
 
 

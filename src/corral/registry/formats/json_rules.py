@@ -7,13 +7,14 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
-import re2
-
 from corral.registry.formats.base import NESTING_MAX, Comparison, Problem, dump_json
+from corral.registry.formats.json_patterns import matching_names
 from corral.schemas.kinds import SchemaError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
+
+    from corral.registry.formats.base import Query, Rules
 
 Keywords: TypeAlias = dict[str, Any]
 
@@ -73,41 +74,74 @@ class Inclusion(Comparison[Shape]):
         super().__init__()
         self._is_lenient = is_lenient
         self._last_match: dict[Shape, int] = {}
+        self._is_equal: dict[tuple[Shape, Shape], bool] = {}
+        self._matching: dict[tuple[str, int, int], frozenset[str]] = {}
 
-    def differences(self, reader: Shape, writer: Shape) -> Iterator[Problem]:
+    def differences(self, reader: Shape, writer: Shape) -> Rules:
         """See the base class."""
         reader, writer = reader.unwrapped(), writer.unwrapped()
-        if reader.is_empty:
+        if reader.is_empty or self._are_equal(reader, writer):
             return
         if reader.operator == "allOf":
             for part in reader.parts:
                 yield from self.compare(part, writer)
         elif writer.operator in _SUMS:
             if (reader.operator, writer.operator) == ("oneOf", "anyOf") and _may_overlap(writer.parts):
+                for part in reader.parts:
+                    if not (yield from self.problems(part, writer)):
+                        return
                 yield Problem("", "COMBINED_TYPE_CHANGED", "oneOf refuses a value that fits several parts of anyOf")
             for part in writer.parts:
                 yield from self.compare(reader, part)
         elif reader.operator or writer.operator:
-            yield from self._some(reader, writer)
+            yield from (yield from self._some(reader, writer))
         else:
             yield from self._keywords(reader.keywords, writer.keywords)
 
-    def _some(self, reader: Shape, writer: Shape) -> list[Problem]:
+    def _are_equal(self, reader: Shape, writer: Shape) -> bool:
+        """Whether two graphs have the same restrictions. The rules alone cannot prove that of every schema."""
+        known = self._is_equal
+        parents: dict[tuple[Shape, Shape], list[tuple[Shape, Shape]]] = {}
+        pending, unequal = [(reader, writer)], []
+        while pending:
+            if (pair := pending.pop()) in known:
+                continue
+            children: list[tuple[Shape, Shape]] = []
+            ours, theirs = pair
+            known[pair] = ours is theirs or (
+                ours.operator == theirs.operator
+                and _are_alike([ours.parts, ours.keywords], [theirs.parts, theirs.keywords], children)
+            )
+            self.count_step(len(children) // 4)
+            if not known[pair]:
+                unequal.append(pair)
+                continue
+            for child in children:
+                parents.setdefault(child, []).append(pair)
+                (pending if known.get(child, True) else unequal).append(child)
+        while unequal:
+            known[pair := unequal.pop()] = False
+            unequal += parents.pop(pair, ())
+        return known[reader, writer]
+
+    def _some(self, reader: Shape, writer: Shape) -> Query:
         """Nothing if one part of either side fits the other side, else the problems of the closest one."""
-        results = list(itertools.takewhile(bool, (self.compare(reader, part) for part in writer.parts)))
-        if len(results) < len(writer.parts):
-            return []
+        results = []
+        for part in writer.parts:
+            if not (problems := (yield from self.problems(reader, part))):
+                return []
+            results.append(problems)
         # Versions mostly keep the order of their parts. Searching from the start each time would take too many steps.
         start = self._last_match.get(reader, 0)
         for index in itertools.chain(range(start, len(reader.parts)), range(start)):
-            if not (problems := self.compare(reader.parts[index], writer)):
+            if not (problems := (yield from self.problems(reader.parts[index], writer))):
                 self._last_match[reader] = index
                 return []
             results.append(problems)
         close = [problems for problems in results if problems[0][:2] != ("", "TYPE_CHANGED")]
         return min(close, key=len, default=[Problem("", "SUM_TYPE_NARROWED", "the reader has no type for this value")])
 
-    def _keywords(self, reader: Keywords, writer: Keywords) -> Iterator[Problem]:
+    def _keywords(self, reader: Keywords, writer: Keywords) -> Rules:
         written, read = _types(writer), reader.get("type")
         if read and not (written and written <= {read, "integer" if read == "number" else read}):
             code = "TYPE_NARROWED" if (read, written) == ("integer", {"number"}) else "TYPE_CHANGED"
@@ -115,6 +149,7 @@ class Inclusion(Comparison[Shape]):
             return
         yield from self._values(reader, writer)
         yield from self._conditions(reader, writer)
+        rules: dict[str, Callable[[Keywords, Keywords], Iterator[Any]]]
         rules = {"string": _string, "number": _number, "array": self._array, "object": self._object}
         for kind, rule in rules.items():
             if writer.get("type", kind).replace("integer", "number") == kind:
@@ -132,21 +167,21 @@ class Inclusion(Comparison[Shape]):
         if missing := set(map(_value_text, written)) - set(map(_value_text, read)):
             yield Problem("", "ENUM_ARRAY_NARROWED", f"the reader lacks the values {', '.join(sorted(missing))[:200]}")
 
-    def _conditions(self, reader: Keywords, writer: Keywords) -> Iterator[Problem]:
-        if "not" in reader and self.compare(writer.get("not", NOTHING), reader["not"]):
+    def _conditions(self, reader: Keywords, writer: Keywords) -> Rules:
+        if "not" in reader and (yield from self.problems(writer.get("not", NOTHING), reader["not"])):
             yield Problem("/not", "NOT_TYPE_EXTENDED", "the reader excludes more values")
         if "if" in reader:
             ours, theirs = reader["if"], writer.get("if")
-            if theirs is None or self.compare(ours, theirs) or self.compare(theirs, ours):
+            if theirs is None or (yield from self.problems(ours, theirs)) or (yield from self.problems(theirs, ours)):
                 yield Problem("/if", "CONDITION_CHANGED", "the writer does not have this condition")
             else:
                 yield from self._subschemas(reader, writer, "then", "else")
 
-    def _subschemas(self, reader: Keywords, writer: Keywords, *keys: str) -> Iterator[Problem]:
+    def _subschemas(self, reader: Keywords, writer: Keywords, *keys: str) -> Rules:
         for key in keys:
             yield from self.compare(reader.get(key, ANYTHING), writer.get(key, ANYTHING), f"/{key}")
 
-    def _array(self, reader: Keywords, writer: Keywords) -> Iterator[Problem]:
+    def _array(self, reader: Keywords, writer: Keywords) -> Rules:
         if reader.get("uniqueItems") and not writer.get("uniqueItems"):
             yield Problem("", "UNIQUE_ITEMS_ADDED", "only the reader requires unique items")
         (read, read_rest), (written, written_rest) = _items(reader), _items(writer)
@@ -155,7 +190,7 @@ class Inclusion(Comparison[Shape]):
         yield from self.compare(read_rest, written_rest, "/items")
         yield from self._subschemas(reader, writer, "contains", *(() if read or written else ["additionalItems"]))
 
-    def _object(self, reader: Keywords, writer: Keywords) -> Iterator[Problem]:
+    def _object(self, reader: Keywords, writer: Keywords) -> Rules:
         read, written = reader.get("properties", {}), writer.get("properties", {})
         self.count_step(len(reader.get("required", ())) + len(writer.get("required", ())))
         for name in sorted({*reader.get("required", ())} - {*writer.get("required", ())}):
@@ -168,12 +203,16 @@ class Inclusion(Comparison[Shape]):
         yield from self._dependencies(reader, writer)
         yield from self._subschemas(reader, writer, "propertyNames")
 
-    def _property(self, name: str, reader: Keywords, writer: Keywords) -> Iterator[Problem]:
-        step, ours, theirs = f"/properties/{name}", self._schema_of(name, reader), self._schema_of(name, writer)
+    def _property(self, name: str, reader: Keywords, writer: Keywords) -> Rules:
+        step, ours, theirs = (
+            f"/properties/{name}",
+            self._schema_of(name, reader, writer),
+            self._schema_of(name, writer, reader),
+        )
         is_shared = name in reader.get("properties", ()) and name in writer.get("properties", ())
         if not is_shared and self._is_excused(ours, theirs):
             return
-        problems = self.compare(ours, theirs, step)
+        problems = yield from self.problems(ours, theirs, step)
         if problems and theirs.is_empty and name not in writer.get("properties", ()):
             reason = 'the writer allows any value here, because its object lacks "additionalProperties": false'
             yield Problem(step, "PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL", reason)
@@ -186,20 +225,26 @@ class Inclusion(Comparison[Shape]):
         """For undeclared properties. Where both sides give them a schema, as for the values of a map, it counts."""
         return self._is_lenient and (ours is NOTHING or theirs.is_empty)
 
-    def _schema_of(self, name: str, keywords: Keywords) -> Shape:
+    def _schema_of(self, name: str, keywords: Keywords, other: Keywords) -> Shape:
+        """The schema of a property that these keywords or the other ones declare."""
         declared: dict[str, Shape] = keywords.get("properties", {})
         if name in declared:
             return declared[name]
         patterns: dict[str, Shape] = keywords.get("patternProperties", {})
         for pattern, shape in patterns.items():
-            self.count_step(10)
-            if _matches(pattern, name):
+            self.count_step()
+            if (key := (pattern, id(keywords), id(other))) not in self._matching:
+                names = tuple(each for each in other["properties"] if each not in declared)
+                self.count_step(10 * len(names))
+                self._matching[key] = matching_names(pattern, names, self.count_step)
+            if name in self._matching[key]:
                 return shape
         return _additional(keywords)
 
-    def _undeclared(self, reader: Keywords, writer: Keywords) -> Iterator[Problem]:
+    def _undeclared(self, reader: Keywords, writer: Keywords) -> Rules:
         ours, theirs = _additional(reader), _additional(writer)
-        problems = [] if self._is_excused(ours, theirs) else self.compare(ours, theirs, "/additionalProperties")
+        is_excused = self._is_excused(ours, theirs)
+        problems = [] if is_excused else (yield from self.problems(ours, theirs, "/additionalProperties"))
         if problems and ours is NOTHING:
             yield Problem("/additionalProperties", "ADDITIONAL_PROPERTIES_REMOVED", "only the writer allows them")
         else:
@@ -209,7 +254,7 @@ class Inclusion(Comparison[Shape]):
             if pattern in written:
                 yield from self.compare(read[pattern], written[pattern], f"/patternProperties/{pattern}")
 
-    def _dependencies(self, reader: Keywords, writer: Keywords) -> Iterator[Problem]:
+    def _dependencies(self, reader: Keywords, writer: Keywords) -> Rules:
         for key in _DEPENDENCIES:
             for name, ours in reader.get(key, {}).items():
                 step, candidates = f"/{key}/{name}", (writer.get(each, {}).get(name) for each in _DEPENDENCIES)
@@ -218,6 +263,20 @@ class Inclusion(Comparison[Shape]):
                     yield from self.compare(ours, theirs or ANYTHING, step)
                 elif missing := ", ".join(sorted({*ours} - {*(theirs or ())})):
                     yield Problem(step, "DEPENDENCY_ARRAY_EXTENDED", f"only the reader requires {missing} with it")
+
+
+def _are_alike(ours: Any, theirs: Any, children: list[tuple[Shape, Shape]]) -> bool:
+    """Whether two values are equal, if the pairs of shapes are that it adds to ``children``."""
+    if type(ours) is not type(theirs):
+        return False
+    if isinstance(ours, Shape):
+        children.append((ours, theirs))
+        return True
+    if isinstance(ours, dict):
+        return ours.keys() == theirs.keys() and all(_are_alike(ours[key], theirs[key], children) for key in ours)
+    if isinstance(ours, list):
+        return len(ours) == len(theirs) and all(map(_are_alike, ours, theirs, itertools.repeat(children)))
+    return bool(ours == theirs)
 
 
 def _enum(keywords: Keywords) -> list[Any] | None:
@@ -281,13 +340,3 @@ def _additional(keywords: Keywords) -> Shape:
     key = "additionalProperties" if "additionalProperties" in keywords else "unevaluatedProperties"
     shape: Shape = keywords.get(key, ANYTHING)
     return shape
-
-
-def _matches(pattern: str, name: str) -> bool:
-    """RE2 takes linear time, whatever the pattern."""
-    options = re2.Options()
-    options.log_errors = False
-    try:
-        return re2.search(pattern, name, options) is not None
-    except re2.error:
-        raise SchemaError(f"the pattern {pattern} cannot be compared: it is not in RE2's syntax") from None

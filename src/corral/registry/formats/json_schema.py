@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import functools
+from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final, Self
 from urllib.parse import urljoin, urlsplit
 
@@ -10,7 +12,7 @@ from referencing import Registry
 from referencing.exceptions import Unresolvable
 from referencing.jsonschema import DRAFT7, specification_with
 
-from corral.registry.formats.base import NAMES_MAX, Parsed, dump_json, load_json
+from corral.registry.formats.base import NAMES_MAX, Parsed, dump_json, dump_json_with, load_json
 from corral.registry.formats.json_checks import draft_of, require_bounded, violation
 from corral.registry.formats.json_rules import ANYTHING, KEYWORDS, NOTHING, Inclusion, Shape
 from corral.schemas.kinds import SchemaError
@@ -21,6 +23,8 @@ if TYPE_CHECKING:
     from corral.registry.formats.base import Problem, Source
 
 _TYPES: Final = {"null", "boolean", "integer", "number", "string", "array", "object"}
+_NUMBER_LENGTH_MAX: Final = 1000
+"""The limit of Java's parser."""
 _WITH_SCHEMA: Final = (
     *("additionalProperties", "unevaluatedProperties", "propertyNames", "not", "if", "then", "else"),
     *("items", "prefixItems", "additionalItems", "unevaluatedItems", "contains"),
@@ -34,23 +38,63 @@ class JsonSchema(Parsed):
     def __init__(self, source: Source) -> None:
         document = load_json(source.text)
         require_bounded(document)
-        self.objection = violation(document)
-        self.text = dump_json(document)
-        self.normalized = dump_json(document, sort=True)
-        self.identity = self.text
+        linker = _Linker(document)
         try:
-            self.root = _Linker(document).link(source.imports)
+            self.root = linker.link(source.imports)
         except (TypeError, AttributeError, LookupError) as error:
             # The metaschema does not cover the keywords of later drafts.
-            raise SchemaError(self.objection or f"a keyword has a value of the wrong type: {error}") from None
+            raise SchemaError(violation(document) or f"a keyword has a value of the wrong type: {error}") from None
         self.names = [name for name in self.root.keywords.get("properties", ()) if name.isidentifier()][-NAMES_MAX:]
+        self.size = 5 * len(source.text) + 500 * len(linker.shapes)
+        self._source_text = source.text
+        self._former_texts: tuple[str, ...] = ()
+
+    @functools.cached_property
+    def text(self) -> str:
+        """See the base class."""
+        return dump_json_with(str, load_json(self._source_text, _exact), sort=False)
+
+    @functools.cached_property
+    def normalized(self) -> str:
+        """See the base class."""
+        return dump_json_with(str, load_json(self._source_text, _exact), sort=True)
+
+    @functools.cached_property
+    def identity(self) -> str:
+        """See the base class."""
+        return dump_json_with(str, load_json(self._source_text, _by_value), sort=False)
+
+    def verify(self) -> None:
+        """See the base class."""
+        if not self._former_texts:
+            document = load_json(self._source_text)
+            self.objection = violation(document)
+            _ = self.text, self.normalized
+            self._former_texts = dump_json(document), dump_json(document, sort=True)
+
+    def former_text(self, *, normalize: bool) -> str | None:
+        """Its numbers were rounded to doubles."""
+        return self._former_texts[normalize]
 
     def problems_reading(self, writer: Self, *, is_lenient: bool) -> Iterable[Problem]:
         """See the base class."""
         try:
-            return Inclusion(is_lenient=is_lenient).compare(self.root, writer.root, "#")
+            return Inclusion(is_lenient=is_lenient).run(self.root, writer.root, "#")
         except (TypeError, AttributeError, ValueError, ArithmeticError) as error:
             raise SchemaError(f"a keyword has an invalid value: {error}") from None
+
+
+def _exact(text: str) -> Decimal | float:
+    """A number that is printed as by Java's BigDecimal."""
+    if len(text) <= _NUMBER_LENGTH_MAX:
+        with contextlib.suppress(ArithmeticError):
+            return Decimal(text) or Decimal(text).copy_abs()
+    return float(text)
+
+
+def _by_value(text: str) -> Decimal | float:
+    """A number that is printed alike for 1.5 and 1.50."""
+    return float(text) if Decimal(repr(float(text))) == _exact(text) else _exact(text)
 
 
 class _Linker:
@@ -59,7 +103,7 @@ class _Linker:
     def __init__(self, document: Any) -> None:
         self._document = document
         self._draft = specification_with(draft_of(document).META_SCHEMA["$schema"], default=DRAFT7)
-        self._shapes: dict[int, Shape] = {}
+        self.shapes: dict[int, Shape] = {}
         self._pending: list[tuple[Shape, dict[str, Any], Any]] = []
 
     def link(self, imports: Iterable[tuple[str, str]]) -> Shape:
@@ -81,11 +125,11 @@ class _Linker:
             return ANYTHING if node else NOTHING
         if not isinstance(node, dict):
             raise SchemaError(f"{dump_json(node)[:50]} is not a schema")
-        if id(node) not in self._shapes:
-            self._shapes[id(node)] = Shape(has_default="default" in node)
+        if id(node) not in self.shapes:
+            self.shapes[id(node)] = Shape(has_default="default" in node)
             inner = resolver if is_entered else resolver.in_subresource(self._draft.create_resource(node))
-            self._pending.append((self._shapes[id(node)], node, inner))
-        return self._shapes[id(node)]
+            self._pending.append((self.shapes[id(node)], node, inner))
+        return self.shapes[id(node)]
 
     def _fill(self, shape: Shape, node: dict[str, Any], resolver: Any) -> None:
         def shapes(value: Any) -> Any:

@@ -3,23 +3,31 @@
 from __future__ import annotations
 
 import base64
+import contextlib
+import functools
+import re
+from collections import ChainMap, Counter
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from google.protobuf import descriptor_pb2
-from google.protobuf.message import DecodeError
-
 from corral.registry.formats.base import NAMES_MAX, Comparison, Parsed, Problem
-from corral.registry.formats.protobuf_text import Layout, Printer, messages_of, oneof_of, scalar_name
-from corral.schemas.kinds import SchemaError, compile_protobuf
-from corral.schemas.protobuf_imports import has_map_entries
+from corral.registry.formats.protobuf_checks import find_objection
+from corral.registry.formats.protobuf_identity import Fingerprints, fingerprints
+from corral.registry.formats.protobuf_normal import normalize_tree
+from corral.registry.formats.protobuf_text import print_file
+from corral.registry.formats.protobuf_tree import oneof_of, scalar_name, tree_of
+from corral.schemas.protobuf_indexes import list_messages
+from corral.schemas.protobuf_linking import Linker, read_descriptor
+from corral.schemas.protobuf_parser import parse_proto
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable
 
-    from corral.registry.formats.base import Source
+    from corral.registry.formats.base import Rules, Source
+    from corral.schemas.protobuf_syntax import File
 
 _MAIN: Final = "(schema)"
-_COMPILED_BYTES_MAX: Final = 16 << 20
+_PRINTED: Final = re.compile(r'(?:syntax|edition) = "\w+";\n(?>(?:[^"/\r\t]++|"(?:[^"\\]++|\\.)*+")*)(?<=\n)')
+"""A text without comments, as a registry prints it."""
 _SAME_ENCODING: Final = {
     **dict.fromkeys(("int64", "uint32", "uint64", "bool", "enum"), "int32"),
     "sint64": "sint32",
@@ -33,30 +41,84 @@ class ProtobufSchema(Parsed):
     """Either form of a schema is stored as source text."""
 
     def __init__(self, source: Source) -> None:
-        try:
-            files = _compile(source.text, source)
-            is_descriptor = ";" not in source.text and "{" not in source.text
-            printer = Printer(files, counts_entries=is_descriptor or has_map_entries(source.text))
-            self.text, self.normalized, self.identity = map(printer.print, Layout)
-            if is_descriptor:
-                # A descriptor can express what source text cannot, and the text is what Java's clients get.
-                files = _compile(self.text, source)
-        except (DecodeError, TypeError, KeyError) as error:
-            raise SchemaError(f"its descriptor is not valid: {error}") from None
-        self.file = files[-1]
-        self.own = dict(messages_of(self.file))
-        self.messages = {name: message for file in files for name, message in messages_of(file)}
-        self.local_names = {
-            name: name[1:].removeprefix(f"{file.package}.") for file in files for name, _ in messages_of(file)
-        }
-        """Without the package, which does not count when a message moves to another file."""
-        declared = (message for message in self.own.values() if not message.options.map_entry)
+        self._source_text = source.text
+        self._linked = linked = Linker(dict(source.imports)).link(_MAIN, source.text)
+        self._imports = dict(source.imports)
+        self.file, self.own = linked.descriptor, linked.messages
+        self._files = linked.with_imports()
+        self.messages = ChainMap(*(file.messages for file in reversed(self._files)))
+        self.indexes: dict[tuple[int, ...], str] = list_messages(self.file, linked.implied)
+        declared = [message for message in self.own.values() if not message.options.map_entry]
         self.names = [each.name for one in declared for each in one.field if each.type != each.TYPE_GROUP][-NAMES_MAX:]
-        self.file.name = "default"
+        self.size = 10 * len(source.text) + 2 * linked.names.length
+        self._field_count = sum(len(message.field) for message in declared)
+        self._serialized: str | None = None
+
+    def _tree(self) -> File:
+        descriptor = read_descriptor(self._source_text)
+        return parse_proto(self._source_text) if descriptor is None else tree_of(descriptor)
+
+    @functools.cached_property
+    def text(self) -> str:
+        """See the base class."""
+        return print_file(self._tree())
+
+    @functools.cached_property
+    def normalized(self) -> str:
+        """See the base class."""
+        return print_file(normalize_tree(parse_proto(self.text), self._files))
+
+    @functools.cached_property
+    def _complete(self) -> tuple[Fingerprints, bytes]:
+        """What needs the custom options: the fingerprints, and the descriptor for clients."""
+        linked, pool = Linker(self._imports).link(_MAIN, self._source_text, keeps_options=True), None
+        with contextlib.suppress(ValueError):
+            pool = linked.make_pool()
+        dropped = linked.add_custom_options(pool)
+        linked.descriptor.name = "default"
+        return fingerprints(linked, pool, dropped), linked.descriptor.SerializeToString()
+
+    @property
+    def identity(self) -> object:
+        """See the base class."""
+        return self._complete[0].plain, self.indexes
+
+    def verify(self) -> None:
+        """See the base class."""
+        if self._serialized is not None:
+            return
+        self.objection = find_objection(self._linked)
+        if not self._linked.is_source:
+            # A descriptor can express what source text cannot, and the text is what Java's clients get.
+            self.objection = self.objection or find_objection(Linker(self._imports).link(_MAIN, self.text))
+        _ = self.normalized
+        self._serialized = base64.b64encode(self._complete[1]).decode()
+
+    def is_stored_as(self, stored: Self, *, normalize: bool) -> bool:
+        """The stored text must also give each message the index that the client writes."""
+        if self._field_count != stored._field_count:
+            return False
+        if not normalize:
+            return self.identity == stored.identity
+        # With `normalize`, Java's serializer counts no entries of maps. The clients that send descriptors still do.
+        is_counted_alike = stored.indexes == _without_entries(self.indexes) or (
+            stored.indexes == self.indexes and not self._linked.is_source
+        )
+        return is_counted_alike and self._complete[0].ordered == stored._complete[0].ordered
+
+    def former_text(self, *, normalize: bool) -> str | None:
+        """It cannot be computed, but the given text may be one."""
+        text = self._source_text
+        return text if not normalize and _PRINTED.fullmatch(text) else None
 
     def formatted(self, name: str) -> str | None:
         """See the base class."""
-        return base64.b64encode(self.file.SerializeToString()).decode() if name == "serialized" else None
+        return self._serialized if name == "serialized" else None
+
+    def local_name(self, name: str) -> str:
+        """A message's name without the package, which does not count when the message moves to another file."""
+        package = next(file.descriptor.package for file in reversed(self._files) if name in file.messages)
+        return name[1:].removeprefix(f"{package}.")
 
     def problems_reading(self, writer: Self, *, is_lenient: bool) -> Iterable[Problem]:
         """See the base class."""
@@ -69,17 +131,19 @@ class ProtobufSchema(Parsed):
             if message.options.map_entry:
                 continue
             if name in self.own:
-                yield from comparison.compare(self.own[name], message, name[1:])
+                yield from comparison.run(self.own[name], message, name[1:])
             else:
                 yield Problem(name[1:], "MESSAGE_REMOVED", "the reader lacks this message")
 
 
-def _compile(text: str, source: Source) -> list[Any]:
-    """The descriptors of the imports, and last that of the text."""
-    compiled = compile_protobuf({**dict(source.imports), _MAIN: text}, _MAIN, None)
-    if len(compiled) > _COMPILED_BYTES_MAX:
-        raise SchemaError(f"its descriptors have more than {_COMPILED_BYTES_MAX} bytes")
-    return list(descriptor_pb2.FileDescriptorSet.FromString(compiled).file)
+def _without_entries(indexes: dict[tuple[int, ...], str]) -> dict[tuple[int, ...], str]:
+    """The paths without the gaps that the declared entries of maps leave."""
+    closed: dict[tuple[int, ...], tuple[int, ...]] = {(): ()}
+    children: Counter[tuple[int, ...]] = Counter()
+    for path in indexes:
+        closed[path] = (*closed[path[:-1]], children[path[:-1]])
+        children[path[:-1]] += 1
+    return {closed[path]: name for path, name in indexes.items()}
 
 
 class _Messages(Comparison[Any]):
@@ -88,15 +152,16 @@ class _Messages(Comparison[Any]):
         self._reader = reader
         self._writer = writer
 
-    def differences(self, reader: Any, writer: Any) -> Iterator[Problem]:
+    def differences(self, reader: Any, writer: Any) -> Rules:
         read, written = ({field.number: field for field in message.field} for message in (reader, writer))
         for number, field in (written | read).items():
-            ours, theirs, step = read.get(number), written.get(number), f".{field.name}"
+            ours, theirs = read.get(number), written.get(number)
             if ours is not None and theirs is not None:
-                yield from self._field(ours, theirs, step)
+                if ours.type != theirs.type or ours.label != theirs.label or ours.type_name:
+                    yield from self._field(ours, theirs, f".{field.name}")
             elif field.label == field.LABEL_REQUIRED:
                 side, change = ("writer", "REMOVED") if ours is None else ("reader", "ADDED")
-                yield Problem(step, f"REQUIRED_FIELD_{change}", f"only the {side} has this required field")
+                yield Problem(f".{field.name}", f"REQUIRED_FIELD_{change}", f"only the {side} has this required field")
         ours, theirs = _oneofs(reader), _oneofs(writer)
         for name, numbers in theirs.items():
             # A oneof may go as a whole. Its name is not on the wire, so a new name does not excuse a missing field.
@@ -112,7 +177,7 @@ class _Messages(Comparison[Any]):
                 names = ", ".join(field.name for field in shared)
                 yield Problem(f".{name}", code, f"the writer can set several of {names} at once")
 
-    def _field(self, ours: Any, theirs: Any, step: str) -> Iterator[Problem]:
+    def _field(self, ours: Any, theirs: Any, step: str) -> Rules:
         read, written = (_SAME_ENCODING.get(name, name) for name in map(scalar_name, (ours, theirs)))
         reason = " cannot be read as ".join(field.type_name[1:] or scalar_name(field) for field in (theirs, ours))
         if read != written:
@@ -121,7 +186,7 @@ class _Messages(Comparison[Any]):
         elif read in ("message", "group"):
             reader, writer = self._reader.messages[ours.type_name], self._writer.messages[theirs.type_name]
             are_maps = reader.options.map_entry and writer.options.map_entry
-            if self._reader.local_names[ours.type_name] != self._writer.local_names[theirs.type_name] and not are_maps:
+            if not are_maps and self._reader.local_name(ours.type_name) != self._writer.local_name(theirs.type_name):
                 yield Problem(step, "FIELD_NAMED_TYPE_CHANGED", reason)
             elif (
                 writer.options.map_entry
@@ -137,7 +202,7 @@ class _Messages(Comparison[Any]):
 
 def _oneofs(message: Any) -> dict[str, set[int]]:
     numbers: dict[str, set[int]] = {}
-    for field in message.field:
+    for field in message.field if message.oneof_decl else ():
         if name := oneof_of(message, field):
             numbers.setdefault(name, set()).add(field.number)
     return numbers

@@ -120,6 +120,10 @@ class Encoders:
         if file.text is None:
             raise SchemaError("a descriptor set cannot be registered: name the .proto file, or a schema id")
         schema_id = register(registry, f"{self._topic}-{part}", file.schema.kind, file.text, file.imports).id
+        if len(path) > 1:
+            # Readers count the nested messages of the stored text, which another client may have registered.
+            name = next(name for name, each in file.schema.messages.items() if each == path)
+            return self._place_id(part, self._options.known.encoder_by_id(schema_id, name))
         return self._place_id(part, Encoder(file.schema, path, write_frame(schema_id, file.schema.kind, path)))
 
     def _place_id(self, part: str, encoder: Encoder) -> Encoder:

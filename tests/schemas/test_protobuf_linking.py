@@ -1,0 +1,80 @@
+"""The linker's descriptors are protoc's, and it takes what only Confluent's registry takes."""
+
+import random
+from pathlib import Path
+
+import pytest
+from google.protobuf import descriptor_pb2, message_factory
+from grpc_tools import protoc
+
+from corral.schemas.kinds import SchemaError, make_schema
+from corral.schemas.protobuf_linking import Linker, messages_of
+from tests.support.random_schema_texts import protobuf_text
+
+INCLUDES = Path(protoc.__file__).with_name("_proto")
+ODD = r"""syntax = "proto2"; package a . b; import "google/protobuf/descriptor.proto";
+    extend google.protobuf.MessageOptions { optional T t = 0x2000; repeated sint32 n = 020001; }
+    message T { optional bytes b = 1 [default = "\0\xff\u00e4" 'x']; repeated T all = 2; extensions 9 to max; }
+    message M {
+        option (t) = { b: "\377"; all < b: "a" > all: [{}, {}] [a.b.more]: - 1.5e+3 };  option (n) = -1; option (n) = 2;
+        repeated group G = 3 [deprecated = true] { required a.b
+            .T t = 1; message Inner {} };
+        oneof o { group H = 4 {} int32 i = 5 [default = -0x10]; }
+    }
+    extend T { optional double more = 9; }"""
+EDITION = """edition = "2023"; option features.field_presence = IMPLICIT;
+    message M { reserved old; M m = 1 [features.message_encoding = DELIMITED]; }
+    enum E { option features = { enum_type: CLOSED }; ONE = 1; }"""
+
+
+def comparable(file, pool):
+    """Without JSON names, and without the order in which protoc differs from Confluent's registry."""
+    kind = descriptor_pb2.FileDescriptorProto
+    if file.dependency:
+        kind = message_factory.GetMessageClass(pool.FindMessageTypeByName(kind.DESCRIPTOR.full_name))
+    file = kind.FromString(file.SerializeToString())
+    for _, message in messages_of(file):
+        message.nested_type.sort(key=lambda each: each.name)
+        message.field.sort(key=lambda each: each.number)
+        for field in message.field:
+            field.ClearField("json_name")
+    for field in file.extension:
+        field.ClearField("json_name")
+    return str(file)
+
+
+def test_descriptors_are_protocs(tmp_path):
+    for text in (ODD, EDITION, *(protobuf_text(random.Random(seed))[0] for seed in range(20))):
+        (tmp_path / "a.proto").write_text(text)
+        assert not protoc.main(["", f"-I{tmp_path}", f"-I{INCLUDES}", f"-o{tmp_path}/set", "a.proto"])
+        (expected,) = descriptor_pb2.FileDescriptorSet.FromString((tmp_path / "set").read_bytes()).file
+        linked = Linker({}).link("a.proto", text, keeps_options=True)
+        assert not linked.add_custom_options(pool := linked.make_pool())
+        assert comparable(linked.descriptor, pool) == comparable(expected, pool)
+
+
+def test_a_changed_indirect_import_is_linked_again():
+    main, middle = 'import "b"; message A { optional B b = 1; }', 'import "c"; message B { optional C c = 1; }'
+    first, second = (
+        Linker({"b": middle, "c": text}).link("a", main) for text in ("message C {}", "enum C { NONE = 0; }")
+    )
+    assert [each.imports["b"].messages[".B"].field[0].type for each in (first, second)] == [11, 14]
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ('syntax = "proto3";\nmessage M { int32 a = 1 }', "schema.proto:2:25: expected ';', but found '}'"),
+        ("message M { int32 a = 1; }", 'expected "optional"'),
+        ("message M { optional int32 a = 99999999999; }", "an integer of 32 bits"),
+        ('option a = "open', "the text ends"),
+        ("/* open", "expected a statement"),
+        ("message M {" * 100, "nested deeper"),
+        ('import "x.proto"; message M { optional X x = 1; }', '"X" is not defined in M; x.proto: File not found'),
+        ('import "schema.proto";', "imports itself"),
+        ("message M { optional int32 a = 1; optional int32 b = 1; }", "(?i)duplicate|already"),
+    ],
+)
+def test_an_error_says_what_and_where(text, message):
+    with pytest.raises(SchemaError, match=message):
+        make_schema("protobuf", text)

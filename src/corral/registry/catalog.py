@@ -14,6 +14,7 @@ import cramjam
 from corral.registry.errors import Code, RegistryError
 from corral.registry.records import (
     AVRO,
+    CANONICAL_MARK,
     CONTEXT_PREFIX,
     CONTRACT_FIELDS,
     GLOBAL_CONTEXT,
@@ -45,6 +46,8 @@ class StoredSchema:
     guid: bytes | None
     contract: dict[str, Any] | None
     versions: list[Version]
+    is_canonical: bool = False
+    """See ``CANONICAL_MARK``."""
 
     @property
     def definition(self) -> Definition:
@@ -225,6 +228,7 @@ class Catalog:
         contract = {name: value[name] for name in CONTRACT_FIELDS if value.get(name)} or None
         kind, compressed = sys.intern(value.get("schemaType") or AVRO), bytes(cramjam.snappy.compress_raw(text))
         schema = self.schemas[schema_id] = StoredSchema(schema_id, kind, compressed, references, guid, contract, [])
+        schema.is_canonical = bool(value.get(CANONICAL_MARK))
         if guid:
             self._by_guid[guid] = (*self._by_guid.get(guid, ()), schema)
         for reference in references:

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 _PARSERS: Final = 3
-"""Threads that parse and compare. Each may wait for a process of protoc."""
+"""Threads that parse and compare."""
 
 
 class RegistryProgram:

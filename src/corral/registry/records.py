@@ -15,6 +15,9 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 AVRO: Final = "AVRO"
+PROTOBUF: Final = "PROTOBUF"
+CANONICAL_MARK: Final = "canonical"
+"""A field of records whose Protobuf text has Confluent's layout, which earlier versions did not use. Others skip it."""
 CONTEXT_PREFIX: Final = ":."
 GLOBAL_CONTEXT: Final = ":.__GLOBAL:"
 """Its settings apply to a context that has none, also to the default one."""

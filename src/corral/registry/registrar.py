@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.registry.errors import Code, RegistryError, unsupported
 from corral.registry.formats.base import NESTING_MAX, Source
-from corral.registry.formats.parsing import compare, parse
+from corral.registry.formats.parsing import compare, is_stored_as, load, parse
 from corral.registry.policies import IMPORT, LEVEL, LEVELS, config_of, mode_of, require_supported, require_writable
-from corral.registry.records import Definition, schema_record
+from corral.registry.records import CANONICAL_MARK, PROTOBUF, Definition, schema_record
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Sequence
+    from collections.abc import Awaitable, Callable, Iterable, Sequence
 
-    from corral.registry.catalog import Catalog, Version
+    from corral.registry.catalog import Catalog, StoredSchema, Version
     from corral.registry.formats.base import Parsed
     from corral.registry.records import Change, Reference
     from corral.registry.store import Store
@@ -38,6 +40,12 @@ class _Candidate(NamedTuple):
     """As it would be stored."""
     parsed: Parsed
     normalize: bool
+    results: dict[object, Any]
+    """What this request has found out about stored schemas, so that it need not be done again under the lock."""
+
+
+class _IncomparableError(RegistryError):
+    """A stored schema cannot be parsed."""
 
 
 class Registrar:
@@ -78,19 +86,23 @@ class Registrar:
         """Add a version, unless the subject has the schema already. That case works without the brokers."""
         if version := self._find_verbatim(submission):
             return version
+        work: dict[object, Any] = {}
         try:
-            if version := await self._find_registered(submission, await self._prepare(submission)):
+            if version := await self._find_registered(submission, await self._prepare(submission, work)):
                 return version
         except RegistryError:
             # A reference may name a version that this instance has not read yet.
             if not submission.definition.references:
                 raise
-        number = await self._store.write(lambda: self._decide(submission))
+        # All subjects share the lock for writes. After this rehearsal, only what has changed is compared under it.
+        with suppress(RegistryError):
+            await self._decide(submission, work)
+        number = await self._store.write(lambda: self._decide(submission, work))
         return self._catalog.version(submission.subject, number, deleted=True)
 
-    async def _decide(self, submission: Submission) -> tuple[list[Change], int]:
+    async def _decide(self, submission: Submission, work: dict[object, Any]) -> tuple[list[Change], int]:
         subject, catalog = submission.subject, self._catalog
-        candidate = await self._prepare(submission)
+        candidate = await self._prepare(submission, work)
         if version := await self._find_registered(submission, candidate):
             return [], version.number
         require_writable(catalog, subject)
@@ -104,15 +116,17 @@ class Registrar:
             if number != following:
                 raise RegistryError(Code.INVALID_SCHEMA, f"The next version of {subject} is {following}, not {number}")
             await self._admit(subject, candidate)
-        schema_id = self._choose_id(candidate.definition, submission.id)
+        definition = await (self._as_imported(submission, candidate) if is_import else self._as_stored(candidate))
+        schema_id = self._choose_id(definition, submission.id)
         if max(schema_id, number) > ID_MAX:
             raise RegistryError(Code.NOT_PERMITTED, f"Ids and versions end at {ID_MAX}")
         taken = catalog.subjects.get(subject, {}).get(number)
         if taken is not None and taken.schema.id != schema_id:
             raise RegistryError(Code.NOT_PERMITTED, f"Version {number} of {subject} has the schema {taken.schema.id}")
-        changes = [
-            schema_record(subject, number, {"id": schema_id, **candidate.definition.to_json(), "deleted": False})
-        ]
+        fields = {"id": schema_id, **definition.to_json(), "deleted": False}
+        if definition.type == PROTOBUF and definition == candidate.definition:
+            fields[CANONICAL_MARK] = True
+        changes = [schema_record(subject, number, fields)]
         for old in catalog.history(subject, deleted=True):
             is_replaced = old.is_deleted and old.schema.id == schema_id and old.number < number
             if is_replaced and not catalog.referrers(old, deleted=True):
@@ -133,6 +147,37 @@ class Registrar:
                 + "; ".join(problems),
             )
 
+    async def _as_stored(self, candidate: _Candidate) -> Definition:
+        """The definition for the record. A schema that an earlier version has stored keeps its text, and so its id."""
+        wanted = candidate.definition
+        if self._catalog.equal_schemas(wanted):
+            return wanted
+        if former := self._former(candidate):
+            return former[0].definition
+        older = [
+            each
+            for each in (self._catalog.schemas.values() if wanted.type == PROTOBUF else ())
+            if each.type == PROTOBUF
+            and each.references == wanted.references
+            and not (each.is_canonical or each.contract)
+        ]
+        found = await self._find_like(candidate, older)
+        return wanted if found is None else found.definition
+
+    async def _as_imported(self, submission: Submission, candidate: _Candidate) -> Definition:
+        """The definition for the record of an import. The text of an earlier version stays, and so its GUID."""
+        wanted, text = candidate.definition, submission.definition.text
+        taken = self._catalog.schemas.get(submission.id or 0)
+        alike = [taken] if taken is not None and taken.references == wanted.references else []
+        if alike and (alike[0] in self._former(candidate) or await self._find_like(candidate, alike)):
+            return alike[0].definition
+        is_former = text == candidate.parsed.former_text(normalize=candidate.normalize)
+        return wanted._replace(text=text) if is_former else wanted
+
+    def _former(self, candidate: _Candidate) -> list[StoredSchema]:
+        text = candidate.parsed.former_text(normalize=candidate.normalize)
+        return [] if text is None else self._catalog.equal_schemas(candidate.definition._replace(text=text))
+
     def _choose_id(self, definition: Definition, wanted: int | None) -> int:
         ids = [schema.id for schema in self._catalog.equal_schemas(definition)]
         if wanted is None:
@@ -141,14 +186,42 @@ class Registrar:
             raise RegistryError(Code.NOT_PERMITTED, f"The id {wanted} belongs to another schema")
         return wanted
 
-    async def _prepare(self, submission: Submission) -> _Candidate:
+    async def _prepare(self, submission: Submission, work: dict[object, Any] | None = None) -> _Candidate:
+        """``work`` keeps the candidates of a request. There are several if settings or references change meanwhile."""
         kind, text, given = submission.definition
         normalize = submission.normalize or bool(self.config(submission.subject).get("normalize"))
         references = tuple(each._replace(version=self._referenced(each).number) for each in given)
-        parsed = await self.parse(Definition(kind, text, references))
-        if normalize:
-            return _Candidate(Definition(kind, parsed.normalized, tuple(sorted(set(references)))), parsed, normalize)
-        return _Candidate(Definition(kind, parsed.text, references), parsed, normalize)
+        source, work = (
+            Source(kind, text, self._imports(Definition(kind, text, references))),
+            {} if work is None else work,
+        )
+        if (key := (source, references, normalize)) not in work:
+            parsed = await self._offload(parse, source)
+            stored = (parsed.normalized, tuple(sorted(set(references)))) if normalize else (parsed.text, references)
+            work[key] = _Candidate(Definition(kind, *stored), parsed, normalize, {})
+        candidate: _Candidate = work[key]
+        return candidate
+
+    async def _once(
+        self, candidate: _Candidate, key: object, function: Callable[..., Any], schema: StoredSchema
+    ) -> Any:
+        """Call a function with the source of a stored schema, outside the event loop, unless the result is known."""
+        results = candidate.results
+        if (key, schema) not in results:
+            definition = schema.definition
+            try:
+                if (definition.type, definition.references) not in results:
+                    results[definition.type, definition.references] = self._imports(definition)
+                source = Source(definition.type, definition.text, results[definition.type, definition.references])
+            except RegistryError as error:
+                raise _IncomparableError(error.code, str(error)) from None
+            try:
+                results[key, schema] = await self._offload(function, source)
+            except RegistryError as error:
+                results[key, schema] = error
+        if isinstance(result := results[key, schema], RegistryError):
+            raise result
+        return result
 
     def _find_verbatim(self, submission: Submission) -> Version | None:
         """Needs no parser, so it also finds a text that only the former registry could parse."""
@@ -169,19 +242,23 @@ class Registrar:
         return await self._find(candidate, versions)
 
     async def _find(self, candidate: _Candidate, versions: Sequence[Version]) -> Version | None:
-        wanted, parsed, normalize = candidate
-        equal = self._catalog.equal_schemas(wanted)
-        if exact := [version for version in versions if version.schema in equal]:
-            return exact[-1]
+        for equal in (self._catalog.equal_schemas(candidate.definition), self._former(candidate)):
+            if exact := [version for version in versions if version.schema in equal]:
+                return exact[-1]
         # Another registry may have laid the text out differently, and Avro's clients send referenced types inline.
-        for version in await self._offload(_similar, candidate, versions) if versions else ():
-            try:
-                stored = await self.parse(version.schema.definition)
-            except RegistryError:
-                continue
-            if stored.identity == parsed.identity or (normalize and stored.normalized == parsed.normalized):
-                found: Version = version
-                return found
+        found = await self._find_like(candidate, [version.schema for version in reversed(versions)])
+        return next((version for version in reversed(versions) if version.schema is found), None)
+
+    async def _find_like(self, candidate: _Candidate, schemas: Sequence[StoredSchema]) -> StoredSchema | None:
+        """The first schema that is the candidate in another spelling."""
+        is_same = partial(is_stored_as, candidate.parsed, normalize=candidate.normalize)
+        results = candidate.results
+        if new := [schema for schema in schemas if ("same", schema) not in results]:
+            results |= {("same", schema): False for schema in await self._offload(_dissimilar, candidate, new)}
+        for schema in schemas:
+            with suppress(RegistryError):
+                if results.get(("same", schema), True) and await self._once(candidate, "same", is_same, schema):
+                    return schema
         return None
 
     async def _check(self, subject: str, candidate: _Candidate, versions: Sequence[Version]) -> list[str]:
@@ -198,18 +275,14 @@ class Registrar:
             name = f"version {version.number}"
             if version.schema.type != candidate.definition.type:
                 return [f"{level}: {name} has the schema type {version.schema.type}, not {candidate.definition.type}"]
+            direction = level.partition("_")[0]
+            judge = partial(_problems, candidate.parsed, name, direction, is_lenient)
             try:
-                old, new = (name, await self.parse(version.schema.definition)), ("the new schema", candidate.parsed)
-            except RegistryError as error:
-                return [f"{level}: the stored {name} cannot be compared: {error}"]
-            pairs = {"BACKWARD": [(new, old)], "FORWARD": [(old, new)], "FULL": [(new, old), (old, new)]}
-            problems = [
-                f"{level}: {reader_name} cannot read data of {writer_name}: {problem}"
-                for (reader_name, reader), (writer_name, writer) in pairs[level.partition("_")[0]]
-                for problem in await self._offload(compare, reader, writer, is_lenient)
-            ]
+                problems = await self._once(candidate, (name, direction, is_lenient), judge, version.schema)
+            except _IncomparableError as error:
+                problems = [f"the stored {name} cannot be compared: {error}"]
             if problems:
-                return problems
+                return [f"{level}: {problem}" for problem in problems]
         return []
 
     def _referenced(self, reference: Reference, *, deleted: bool = True) -> Version:
@@ -245,8 +318,22 @@ class Registrar:
         return tuple(texts.items())
 
 
-def _similar(candidate: _Candidate, versions: Sequence[Version]) -> list[Version]:
-    """The versions that are worth parsing for a comparison, newest first."""
+def _problems(new: Parsed, name: str, direction: str, is_lenient: bool, stored: Source) -> list[str]:
+    """Why a schema cannot follow the stored version with this name. It blocks."""
+    try:
+        old, own = (name, load(stored)), ("the new schema", new)
+    except RegistryError as error:
+        raise _IncomparableError(error.code, str(error)) from None
+    pairs = {"BACKWARD": [(own, old)], "FORWARD": [(old, own)], "FULL": [(own, old), (old, own)]}
+    return [
+        f"{reader_name} cannot read data of {writer_name}: {problem}"
+        for (reader_name, reader), (writer_name, writer) in pairs[direction]
+        for problem in compare(reader, writer, is_lenient)
+    ]
+
+
+def _dissimilar(candidate: _Candidate, schemas: Iterable[StoredSchema]) -> list[StoredSchema]:
+    """The schemas that are not the candidate, as far as that is seen without a parser."""
     kind, _, references = candidate.definition
 
     def is_similar(stored: Definition) -> bool:
@@ -254,4 +341,4 @@ def _similar(candidate: _Candidate, versions: Sequence[Version]) -> list[Version
             return stored.type == kind and not references
         return all(name in stored.text for name in candidate.parsed.names)
 
-    return [version for version in reversed(versions) if is_similar(version.schema.definition)]
+    return [schema for schema in schemas if not is_similar(schema.definition)]

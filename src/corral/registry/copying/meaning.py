@@ -60,7 +60,7 @@ def _has_same_text(ours: Known, source: Schemas, theirs: Known, target: Schemas)
         )
     except (RegistryError, ImportError):
         return False
-    return one.identity == other.identity or one.normalized == other.normalized
+    return one.indexes == other.indexes and (one.identity == other.identity or one.normalized == other.normalized)
 
 
 def _plain(schema: Known) -> object:
@@ -104,7 +104,7 @@ def count_fitting(schema: Known, registry: Schemas, samples: Collection[bytes]) 
 def _fits(decoder: Schema, data: bytes) -> bool:
     try:
         path, start = read_message_path(data, decoder.kind)
-        decoder.decode(data[start:], path)
+        decoder.decode(data[start:], decoder.locate(path, data[start:]))
     except SchemaError:
         return False
     return True

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from corral.registry.catalog import StoredSchema, Version
 
 _PARSERS: Final = 4
-"""Schemas that are parsed at a time. Each may wait for a process of protoc."""
+"""Schemas that are parsed at a time."""
 _NO_NEW_VERSION: Final = "the subject takes no new version"
 
 

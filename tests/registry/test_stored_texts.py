@@ -1,0 +1,71 @@
+"""Schemas get the texts, and so the GUIDs, of Confluent's registry, and still find those that releases have stored.
+
+For each input, stored_texts.json has the canonical and the normalized text of Confluent's Schema Registry 8.2.0, and
+those of the release 3430eaf4 unless it refused the input.
+"""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from corral.registry.formats.base import Source
+from corral.registry.formats.parsing import compare, parse
+from corral.schemas.kinds import make_avro, make_protobuf
+from tests.support.registrar import MemoryRegistry
+
+CASES = json.loads(Path(__file__).with_name("stored_texts.json").read_text("utf-8"))
+RELEASED = [case for case in CASES if case["released"]]
+
+
+def name_of(case):
+    return case["name"]
+
+
+@pytest.mark.parametrize("case", CASES, ids=name_of)
+def test_the_texts_are_confluents_and_can_be_used(case):
+    imports = tuple(map(tuple, case["imports"]))
+    parsed = parse(Source(case["type"], case["sent"], imports))
+    assert ([parsed.text, parsed.normalized], parsed.objection) == (case["confluent"], None)
+    for text in case["confluent"]:
+        stored = parse(Source(case["type"], text, imports))
+        assert compare(stored, parsed) == compare(parsed, stored) == []
+    assert parse(Source(case["type"], parsed.text, imports)).text == parsed.text
+    for text in (case["sent"], *case["confluent"]):
+        if case["type"] == "AVRO":
+            assert make_avro(text).avro["fields"]
+        elif case["type"] == "PROTOBUF":
+            assert make_protobuf({"a.proto": text, **dict(imports)}, "", None).messages
+
+
+@pytest.mark.parametrize("normalize", [False, True])
+@pytest.mark.parametrize("case", RELEASED, ids=name_of)
+async def test_a_schema_of_a_release_keeps_its_id_in_all_subjects(case, normalize):
+    registry, kind, text = MemoryRegistry(), case["type"], case["released"][normalize]
+    references = [registry.plant(name, kind, imported) for name, imported in case["imports"]]
+    registry.plant("old", kind, text, references)
+    (stored,) = registry.catalog.history("old")
+    for sent in (case["sent"], text):
+        assert await registry.register("old", kind, sent, references, normalize=normalize) is stored
+        assert (await registry.register("new", kind, sent, references, normalize=normalize)).schema is stored.schema
+    registry.catalog.modes["imported"] = "IMPORT"
+    imported = await registry.register(
+        "imported", kind, case["sent"], references, normalize=normalize, id=stored.schema.id
+    )
+    assert imported.schema is stored.schema
+
+
+@pytest.mark.parametrize("case", [case for case in RELEASED if not case["imports"]], ids=name_of)
+async def test_an_import_keeps_the_text_of_a_release(case):
+    registry, text = MemoryRegistry(), case["released"][0]
+    registry.catalog.modes[None] = "IMPORT"
+    assert (await registry.register("s", case["type"], text, id=7)).schema.definition.text == text
+
+
+async def test_each_spelling_gets_its_own_text_in_a_new_subject():
+    """Otherwise Confluent's registry would not find it by that spelling."""
+    registry = MemoryRegistry()
+    for case in CASES:
+        references = [registry.plant(name, case["type"], text) for name, text in case["imports"]]
+        version = await registry.register(case["name"], case["type"], case["sent"], references)
+        assert version.schema.definition.text == case["confluent"][0]

@@ -138,6 +138,7 @@ install_jars tools/peers/kafka-0.11/pom.xml "$peers/kafka-0.11"
 install_jars tools/peers/debezium/pom.xml "$peers/debezium"
 install_jars tools/peers/spark/pom.xml "$peers/spark-packages"
 install_jars tools/peers/iceberg-rest/pom.xml "$peers/iceberg-rest"
+install_jars tools/peers/schemas/pom.xml "$peers/schemas"
 install_applications
 install_go_modules
 install_program mysql-8.0 mysqld mysql-server=8.0.33

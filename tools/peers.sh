@@ -4,6 +4,7 @@
 # .peers/ of the repository and into the caches of Maven and micromamba. What is there already is left alone.
 # With --no-pip it leaves out what needs .venv, so that it can run while that is built.
 # With --soak it installs only the applications that `make soak` adds.
+# With --kubernetes it installs only what `make kubernetes` needs.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -23,7 +24,13 @@ require_package() {
   dpkg-query --show --showformat='${db:Status-Status}' "$1" 2>/dev/null | grep -qx installed || packages+=("$1")
 }
 
-install_packages() {
+require_image_builder() {
+  require_command buildah buildah
+  require_command mmdebstrap mmdebstrap
+}
+
+require_all() {
+  require_image_builder
   require_command chromium chromium
   require_command java default-jdk-headless
   require_command javac default-jdk-headless
@@ -48,6 +55,9 @@ install_packages() {
   require_package libkrb5-dev
   require_package zookeeper-bin
   require_package libzookeeper-mt-dev
+}
+
+install_packages() {
   ((${#packages[@]})) || return 0
   if ((EUID != 0)); then
     echo "peers.sh: run as root, or install these packages first: ${packages[*]}" >&2
@@ -58,8 +68,9 @@ install_packages() {
   DEBIAN_FRONTEND=noninteractive apt-get -q install --yes --no-install-recommends "${packages[@]}"
 }
 
-unpack_packages() { # Debian packages; installing these would add users and start services
-  local target="$peers/debian" package
+unpack_packages() { # directory, Debian packages; installing these would add users and start services
+  local target="$peers/$1" package
+  shift
   [[ -e "$target/unpacked" && $(<"$target/unpacked") == "$*" ]] && return 0
   rm -rf "$target"
   mkdir "$target"
@@ -117,15 +128,37 @@ install_kerberos() { # the extra kerberos; it needs the headers that install_pac
   CFLAGS=-O0 .venv/bin/python -m pip install --disable-pip-version-check --quiet --constraint constraints.txt gssapi
 }
 
+install_control_plane() {
+  install_program kubernetes helm kubernetes-helm=4.2.0 kubernetes-server=1.34.3 etcd=3.4.16
+}
+
+if [[ "${1:-}" == --kubernetes ]]; then
+  require_image_builder
+  require_command cc gcc
+  [[ -e /usr/include/stdio.h ]] || packages+=(libc6-dev)
+  require_command ip iproute2
+  require_command iptables iptables
+  require_command openssl openssl
+  require_package libseccomp2
+  install_packages
+  mkdir -p "$peers"
+  unpack_packages containerd containerd runc containernetworking-plugins
+  install_control_plane
+  install_program kubectl kubectl kubernetes-client=1.34.3
+  install_program coredns coredns coredns
+  exit 0
+fi
+
 source tools/peers/applications/install.sh
 if [[ "${1:-}" == --soak ]]; then
   install_soak_applications
   exit 0
 fi
 
+require_all
 install_packages
 mkdir -p "$peers"
-unpack_packages openssh-server libnss-wrapper krb5-kdc krb5-admin-server krb5-user
+unpack_packages debian openssh-server libnss-wrapper krb5-kdc krb5-admin-server krb5-user
 # The newest Python that CI tests is the container's.
 python=$(sed -n 's/^ARG PYTHON=//p' deploy/container/Dockerfile)
 install_program python "python$python" "python=$python.*=*_cp${python/./}"
@@ -147,7 +180,7 @@ install_program mysql-9 mysqld mysql-server=9.6.0
 install_program mysql-5.7 mysqld mysql=5.7.20
 install_program seaweedfs weed seaweedfs
 install_program prometheus prometheus prometheus
-install_program kubernetes helm kubernetes-helm=4.2.0 kubernetes-server=1.34.3 etcd=3.4.16
+install_control_plane
 [[ "${1:-}" == --no-pip ]] && exit 0
 install_patroni
 install_spark 4.1.4

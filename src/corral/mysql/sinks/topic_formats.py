@@ -7,7 +7,9 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.admin.offsets import list_offsets
 from corral.kafka.admin.permissions import describe_topic_operations
+from corral.kafka.client.errors import ClientError
 from corral.kafka.client.reading.walking import walk
+from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import EARLIEST, LATEST
 from corral.kafka.security.acls import Operation
 from corral.mysql.findings import Finding, some
@@ -45,8 +47,15 @@ async def check_formats(
         ranges = await _list_ranges(client, name) if exists else {}
         if not ranges:
             continue
-        may_read = Operation.READ in allowed
-        found = (await _read_format(client, ranges) if may_read else None) or (stored and stored(name))
+        may_read, found = Operation.READ in allowed, None
+        try:
+            found = await _read_format(client, ranges) if may_read else None
+        except ClientError as error:
+            # Brokers before Kafka 2.3 do not tell what is allowed.
+            if error.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+                raise
+            may_read = False
+        found = found or (stored(name) if stored else None)
         if found and found != wanted:
             other.append(name)
         elif not found and not may_read and wanted == AVRO:

@@ -11,12 +11,15 @@ from typing import TYPE_CHECKING, Any
 import fastavro
 import pytest
 from confluent_kafka import Producer
-from confluent_kafka.admin import AdminClient
 
+from corral.kafka.admin.topics import delete_topics
+from corral.kafka.client.blocking import run_blocking
+from corral.kafka.client.client import KafkaClient
 from corral.mysql.checks.task import check_task
 from corral.mysql.errors import ReplicationError, UnreachableError
 from corral.mysql.settings import AvroFormat, read_task
 from corral.mysql.sinks.avro.schemas import row_schema, to_connect
+from corral.mysql.sinks.topic_clients import client_properties
 from corral.mysql.sinks.topic_producer import TopicProducer
 from corral.schemas import registry as client
 from corral.schemas.framing import write_frame
@@ -307,9 +310,9 @@ def test_a_topic_keeps_its_format(servers: Servers) -> None:
                 task.fail()
 
     is_refused(as_json, "writes JSON, but the records in mixed.mixed.t are Avro")
-    admin = AdminClient({"bootstrap.servers": servers.broker.address})
-    admin.delete_topics(["mixed.mixed.t"])["mixed.mixed.t"].result(LIMIT_S)
-    wait_until(lambda: "mixed.mixed.t" not in admin.list_topics(timeout=LIMIT_S).topics)
+    admin = KafkaClient(client_properties(as_avro.topics), "test")
+    run_blocking(admin, lambda admin: delete_topics(admin, ["mixed.mixed.t"])).complete()
+    wait_until(lambda: "mixed.mixed.t" not in servers.broker.topics())
     task.settings = as_json
     with task:
         (message,) = read_messages(servers.broker.address, "mixed", "mixed.t", 1)

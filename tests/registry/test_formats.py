@@ -205,6 +205,14 @@ def test_the_text_of_a_descriptor_keeps_the_index_behind_a_group():
     assert ("group G" in text, parsed("PROTOBUF", text).indexes[0, 1]) == (True, "M.Inner")
 
 
+def test_a_normalized_enum_with_a_negative_value_can_be_loaded():
+    normalized = parsed("PROTOBUF", message("enum E { NONE = 0; LESS = -1; }")).normalized
+    assert (normalized.index("LESS") < normalized.index("NONE"), parsed("PROTOBUF", normalized).objection) == (
+        True,
+        None,
+    )
+
+
 def test_the_explicit_map_entries_of_confluents_texts_are_maps():
     entry = "repeated .M.TagsEntry tags = 1; message TagsEntry {\n  option map_entry = true;\n"
     entry += "string key = 1; bool value = 2; }"
@@ -254,6 +262,7 @@ def test_a_stored_schema_need_not_satisfy_its_metaschema(draft):
             message(f"message {'N' * 60_000} {{ message T {{}} {' '.join(f'T f{n} = {n};' for n in range(1, 300))} }}"),
             id="long names",
         ),
+        ("PROTOBUF", base64.b64encode(b"\x22\x03\x0a\x01\xff").decode()),
         ("XML", "<a/>"),
     ],
 )

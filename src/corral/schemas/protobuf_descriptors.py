@@ -180,7 +180,9 @@ class Builder:
 
     def _enum(self, enum: Any, tree: syntax.Enum, name: str) -> None:
         self._options(enum, name, tree.options)
-        for constant in tree.constants:
+        # A normalized text has negative values first, and in proto3 the library requires 0 there.
+        is_proto3 = self._tree.syntax == "proto3"
+        for constant in sorted(tree.constants, key=lambda each: is_proto3 and each.number != 0):
             value = enum.value.add(name=constant.name, number=constant.number)
             self._options(value, f"{name}.{constant.name}", constant.options)
         _reserve(enum, tree.reserved, past_end=0)

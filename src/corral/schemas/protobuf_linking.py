@@ -34,11 +34,24 @@ _built_in: dict[str, LinkedFile] = {}
 
 
 def read_descriptor(text: str) -> Any:
-    """The descriptor if the text is one in Base64, as Confluent's Python client sends it. Otherwise None."""
+    """The descriptor if the text is one in Base64, as Confluent's Python client sends it, else None.
+
+    Raises ValueError.
+    """
     try:
-        return descriptor_pb2.FileDescriptorProto.FromString(base64.b64decode(text, validate=True)) if text else None
+        file = descriptor_pb2.FileDescriptorProto.FromString(base64.b64decode(text, validate=True))
     except (ValueError, DecodeError):
         return None
+    file.ClearField("source_code_info")
+    pending = [file]
+    while pending:
+        for field, value in pending.pop().ListFields():
+            items = value if hasattr(value, "append") else [value]
+            if field.message_type is not None and not field.is_extension:
+                pending += items
+            elif field.type == field.TYPE_STRING and any(isinstance(each, bytes) for each in items):
+                raise ValueError(f"a {field.name} in its descriptor is not UTF-8")
+    return file if text else None
 
 
 def messages_of(file: Any) -> Iterator[tuple[str, Any]]:
@@ -89,7 +102,6 @@ class LinkedFile:
                 builder.file.dependency.append(CONFLUENT_META)
         file = self.descriptor
         file.name = name
-        file.ClearField("source_code_info")
         self.wanted: list[str] = list(dict.fromkeys(file.dependency))
         """The names of all imports, also of the missing ones."""
         public = set(file.public_dependency)

@@ -5,16 +5,18 @@ from __future__ import annotations
 import importlib
 import json
 import random
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.serialization import SerializationContext
 
 from corral.cli.main import corral
 from corral.console.clusters import Place
+from corral.schemas.protobuf_linking import Linker
 from corral.testing import Broker
 from tests.support.console.browser import running_console
 from tests.support.console.visitor import Visitor
@@ -131,3 +133,32 @@ def test_all_readers_get_the_written_values(services, kind, seed, tmp_path):
     command("timeline", "run", tmp_path / "task.toml", "--once", "--data-dir", tmp_path)
     rows = stored_rows(tmp_path, 'SELECT "kafka.offset", v')
     assert [json.loads(text or "null") for _, text in rows] == [forms.stored.get("v") for forms in values]
+
+
+def test_a_nested_message_behind_a_map_with_undefined_options(services, tmp_path):
+    """The terminal writes Java's index, and the descriptor that Python's deserializer gets has the message there."""
+    from google.protobuf import message_factory
+
+    broker, registry, _ = services
+    broker.create_topic("orders")
+    text = """syntax = "proto3"; import "validate/validate.proto"; option (scalapb.options) = { flat_package: true };
+        message Order {
+            map<string, string> labels = 1;
+            message Paid { int32 cents = 1; }
+            message Refunded { int32 refund = 1 [(validate.rules).int32.gt = 0]; }
+        }"""
+    (tmp_path / "order.proto").write_text(text)
+    where = ("orders", "-b", broker.address, "--schema-registry", registry)
+    command(
+        "topic", "produce", *where, "--schema", tmp_path / "order.proto", "--message", "Refunded", input='{"refund": 5}'
+    )
+    assert json.loads(command("topic", "consume", *where)) == {"refund": 5}
+    with closing(Consumer({"bootstrap.servers": broker.address, "group.id": "g"})) as consumer:
+        consumer.assign([TopicPartition("orders", 0, 0)])
+        data = consumer.poll(60).value()
+    assert data[5:] == bytes([4, 0, 2, 8, 5])
+    pool = Linker({}).link("order.proto", text).make_pool()
+    refunded = message_factory.GetMessageClass(pool.FindMessageTypeByName("Order.Refunded"))
+    with confluent().SchemaRegistryClient({"url": registry}) as client:
+        deserializer = confluent(".protobuf").ProtobufDeserializer(refunded, {}, client)
+        assert deserializer(data, SerializationContext("orders", "value")).refund == 5

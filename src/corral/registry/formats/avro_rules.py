@@ -89,15 +89,14 @@ def resolve(reader: Graph, writer: Graph) -> list[Problem]:
 
 
 def _are_equal(reader: Any, writer: Any) -> bool:
+    """Whether two nodes of one kind are equal for Java, apart from the types within them."""
+
+    def without(node: dict[str, Any], *keys: str) -> dict[str, Any]:
+        return {key: node[key] for key in node if key not in ("type", "doc", "aliases", *keys)}
+
     def members(node: Any) -> Any:
-        kept = {
-            key: node[key]
-            for key in node
-            if key not in ("doc", "aliases", "namespace", "order", "items", "values", "type")
-        }
-        if node["type"] == "enum":
-            kept.pop("default", None)
-        return kept | {"fields": [members(field) for field in node["fields"]]} if "fields" in node else kept
+        fields = [without(field, "order") for field in node["fields"]] if kind_of(node) == "record" else []
+        return without(node, "namespace", "default", "fields", *INNER.values()), fields
 
     return isinstance(reader, list) or members(reader) == members(writer)
 

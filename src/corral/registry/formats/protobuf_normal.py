@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 def normalize_tree(tree: syntax.File, files: Sequence[LinkedFile]) -> syntax.File:
     """Change a tree, and return it. ``files`` are its linked imports and, last, its own file."""
-    normalizer, package = _Normalizer(files), f".{tree.package}" if tree.package else ""
+    normalizer, package = _Normalizer(files, sorts_enums=not tree.edition), f".{tree.package}" if tree.package else ""
     tree.syntax = tree.syntax.replace("proto2", "")
     tree.imports = sorted(set(tree.imports))
     normalizer.scope(tree, package)
@@ -43,7 +43,9 @@ def normalize_tree(tree: syntax.File, files: Sequence[LinkedFile]) -> syntax.Fil
 
 
 class _Normalizer:
-    def __init__(self, files: Sequence[LinkedFile]) -> None:
+    def __init__(self, files: Sequence[LinkedFile], *, sorts_enums: bool) -> None:
+        """Confluent's registry sorts the values of enums, but has no editions, where the first one must stay."""
+        self._sorts_enums = sorts_enums
         self._messages = ChainMap(*(file.messages for file in reversed(files)))
         self._visible = {
             name for file in files[-1].with_imports(only_visible=True) for name in (*file.messages, *file.enums)
@@ -67,7 +69,9 @@ class _Normalizer:
             inner = f"{scope}.{enum.name}"
             enum.options, enum.reserved = self.options(enum.options, inner), _reserved(enum.reserved)
             constants = (each._replace(options=self.options(each.options, inner)) for each in enum.constants)
-            enum.constants = sorted(constants, key=lambda each: (each.number, each.name))
+            enum.constants = list(constants)
+            if self._sorts_enums:
+                enum.constants.sort(key=lambda each: (each.number, each.name))
         extended: dict[str, list[syntax.Field]] = {}
         for block in tree.extends:
             extended.setdefault(self.type(block.name, scope), []).extend(block.fields)

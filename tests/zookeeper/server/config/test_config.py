@@ -493,3 +493,12 @@ class TestKeys:
         keys = [declaration.key for group in groups for _, declaration in declarations(group)]
         assert sorted(keys) == sorted(PLACES)
         assert not set(keys) & set(OTHER_KEYS)
+
+
+@pytest.mark.parametrize(
+    "demand", ["sessionRequireClientSASLAuth=true", "enforce.auth.enabled=true\nenforce.auth.schemes=sasl"]
+)
+def test_a_server_that_requires_sasl_can_be_asked_without_its_users(tmp_path: Path, demand: str) -> None:
+    path = tmp_path / "zoo.cfg"
+    path.write_text(f"dataDir={tmp_path}\nclientPort=2181\njava.security.auth.login.config={tmp_path}/none\n{demand}\n")
+    assert read(path, arguments=(), environment={}, is_to_run=False).config.auth.enforce_auth_schemes == {"sasl"}

@@ -43,9 +43,11 @@ from corral.zookeeper.server.config.model import (
 from corral.zookeeper.server.config.other_keys import JVM_KEYS, OTHER_KEYS, Support, find_other_key
 from corral.zookeeper.server.config.rewriting import MEMBER_KEYS, proposed_file
 from corral.zookeeper.server.config.sasl import (
+    FILE_KEY,
     REMOVE_HOST_KEY,
     REMOVE_REALM_KEY,
     MemberSaslConfig,
+    SaslConfig,
     read_member_sasl,
     read_sasl,
 )
@@ -229,6 +231,9 @@ class Assembly:
             if self.is_to_run:
                 values["auth"]["sasl"], warnings = read_sasl(self.texts)
                 self.notices += [Notice(logging.WARNING, text) for text in warnings]
+            elif FILE_KEY in self.texts:
+                # The caller may have no right to read the users, and needs none.
+                values["auth"]["sasl"] = SaslConfig()
             config = build(values)
             if self.is_to_run:
                 config.console.check_files()

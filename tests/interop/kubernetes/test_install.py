@@ -37,6 +37,7 @@ SMALL = PATIENT | {
 ONE = {"enabled": True, "replicas": 1, "voters": 1}
 ONE_OF_EACH = {"kafka": ONE | {"config": SMALL}, "ensemble": ONE, "registry": {"enabled": True, "replicas": 1}}
 PARTITIONS = 5
+OWN_LOGIN = "--command-config /tmp/admin.properties"
 VARIANTS = {
     "defaults": {},
     "single": OPEN | {"kafka": {"replicas": 1, "voters": 1}},
@@ -70,7 +71,7 @@ _numbers = itertools.count()
 
 @pytest.fixture(scope="module")
 def network():
-    with namespaces(9) as made:
+    with namespaces(12) as made:
         yield made
 
 
@@ -86,10 +87,15 @@ def api(network, tmp_path_factory):
 class Release(Kubelet):
     """What an operator does with one release."""
 
+    limit_s = LIMIT_S
+
     def helm(self, *arguments, values=None):
+        timeout = f"--timeout={self.limit_s - 60}s"
         with ThreadPoolExecutor() as pool:
-            run = pool.submit(helm, self.api.home, *arguments, "-n", self.namespace, "--timeout=9m", values=values)
-            wait_until(lambda: run.done() or self.failures, "Helm ends", LIMIT_S)
+            run = pool.submit(
+                helm, self.api.home, *arguments, "-n", self.namespace, timeout, values=values, limit_s=self.limit_s
+            )
+            wait_until(lambda: run.done() or self.failures, "Helm ends", self.limit_s)
             if self.failures:
                 # Helm would wait for its Job until the timeout.
                 self.api.request("DELETE", f"/apis/batch/v1/namespaces/{self.namespace}/jobs")
@@ -327,6 +333,9 @@ def test_commands_declarations_and_idle_pods(release):
         report = json.loads(release.corral("doctor --json", pod, (0, 1, 2)))
         assert not [each for each in report["findings"] if each["level"] == "error" and "free" not in each["problem"]]
 
+    assert "shop-drain" in release.try_apply({"topics": {"orders": {"partition": 3}}}).stderr
+    assert "topic orders" in release.last_log("drain")
+
     release.apply({"kafka": {"idle": [0]}, "ensemble": {"idle": [0]}})
     assert "Broker 0 is done" in release.corral("recover")
     release.corral("purge -n 3", "ensemble")
@@ -335,30 +344,39 @@ def test_commands_declarations_and_idle_pods(release):
     assert release.starts("kafka") == release.starts("ensemble") == [2]
 
 
-@pytest.mark.soak
-def test_an_earlier_release_upgrades_and_changes_its_passwords_and_ca(release):
-    """The application trusts both CAs from the beginning."""
+def _install_three_of_each(release, chart=CHART):
     kafka = {"config": SMALL, "external": {"enabled": True, "host": release.external_host}}
     ensemble = {"enabled": True, "config": {"initLimit": 30, "syncLimit": 15}}
-    values = {"kafka": kafka, "ensemble": ensemble, "auth": {"usersSecret": "users"}}
-    release.apply(values, REPOSITORY / "tests/released/3430eaf4/chart.tgz")
-    for command in (
-        "acl add --allow-principal User:app --topic app --group app --transactional-id app",
-        f"topic create app --partitions {PARTITIONS}",
-    ):
-        release.corral(f"{command} --command-config /tmp/admin.properties")
+    release.apply({"kafka": kafka, "ensemble": ensemble, "auth": {"usersSecret": "users"}}, chart)
+    release.corral("acl add --allow-principal User:app --topic app --group app --transactional-id app")
+    release.corral(f"topic create app --partitions {PARTITIONS}")
+
+
+@pytest.mark.soak
+def test_a_release_of_the_earlier_chart_upgrades_with_its_values(release, monkeypatch):
+    # The commands in those pods need the option.
+    monkeypatch.setattr(release, "corral", lambda line: Release.corral(release, f"{line} {OWN_LOGIN}"))
+    _install_three_of_each(release, REPOSITORY / "tests/released/3430eaf4/chart.tgz")
+    with Application(release.client_settings("app", "app's $ecret, 1")).running() as application:
+        release.apply({})
+        application.wait_for_commit()
+    assert release.starts("kafka") == release.starts("ensemble") == [2] * 3
+    assert "corral-console" in release.corral("user list")
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(3600)
+def test_one_upgrade_changes_the_passwords_and_the_ca(release):
+    """The application trusts both CAs from the beginning."""
+    release.limit_s = 3 * LIMIT_S
+    _install_three_of_each(release)
     authority, old = CertificateAuthority(), release.secret("shop-auth")
-    new_ca = authority.certificate_pem.decode()
+    new, new_ca = {"admin-password": "new-admin", "node-password": "new-node"}, authority.certificate_pem.decode()
     release.add_secret("new-ca", {"tls.crt": new_ca, "tls.key": authority.key_pem.decode()})
     settings = release.client_settings("app", "app's $ecret, 1", release.secret("shop-tls")["ca.crt"] + new_ca)
     with Application(settings).running() as application:
-        release.apply({})
-        application.wait_for_commit()
-        # That chart has made the Secret immutable.
-        new = old | {"admin-password": "new-admin", "node-password": "new-node"}
-        release.api.request("DELETE", f"{release.path}/secrets/shop-auth")
-        release.add_secret("shop-auth", new)
-        release.apply({"auth": {"existingSecret": "shop-auth"}, "tls": {"caSecret": "new-ca"}})
+        release.change_secret("shop-auth", new)
+        release.apply({"tls": {"caSecret": "new-ca"}})
         application.wait_for_commit()
     release.wait_for_pods(7)
     assert release.secret("shop-tls-in-use")["ca.crt"].strip() == new_ca.strip()
@@ -368,7 +386,7 @@ def test_an_earlier_release_upgrades_and_changes_its_passwords_and_ca(release):
         wait_until(lambda path=path, expected=expected: expected in str(console.ask("GET", path)), path)
     for user in ("admin", "node"):
         for password, status in ((old[f"{user}-password"], 1), (new[f"{user}-password"], 0)):
-            login = f"--command-config /tmp/admin.properties -X sasl.username={user} -X sasl.password={password}"
+            login = f"{OWN_LOGIN} -X sasl.username={user} -X sasl.password={password}"
             release.corral(f"topic list {login}", statuses=(status,))
 
 
@@ -380,9 +398,7 @@ def test_lost_disks_and_a_lost_quorum(release):
     release.change_secret("shop-auth", {"admin-password": "new-admin"})
     release.apply({})
     assert release.starts("kafka") == [1] * 3
-    release.corral(
-        "topic list --command-config /tmp/admin.properties -X sasl.username=admin -X sasl.password=new-admin"
-    )
+    release.corral(f"topic list {OWN_LOGIN} -X sasl.username=admin -X sasl.password=new-admin")
     lost = [release.pods[f"shop-kafka-{number}"] for number in (1, 2)]
     for pod in lost:
         release.held.add(pod.name)

@@ -23,12 +23,12 @@ LIMIT_S = 600
 _PROGRAMS = PEERS / "kubernetes/bin"
 
 
-def helm(home, *arguments, values=None):
+def helm(home, *arguments, values=None, limit_s=LIMIT_S):
     """Runs Helm with the kubeconfig in ``home``, and never with the user's."""
     command = [_PROGRAMS / "helm", *arguments, *([] if values is None else ["--values", "-"])]
     environment = {"HOME": str(home), "KUBECONFIG": str(home / "kubeconfig"), "GOGC": "400"}
     return subprocess.run(
-        command, input=json.dumps(values), env=environment, capture_output=True, text=True, timeout=LIMIT_S, check=False
+        command, input=json.dumps(values), env=environment, capture_output=True, text=True, timeout=limit_s, check=False
     )
 
 

@@ -1,6 +1,7 @@
-{{/* The ConfigMap with the values "topics" and "users". It takes the root context, and the last Job, which it extends. */}}
+{{/* The ConfigMaps with the values "topics" and "users". It takes the root context, and the two Jobs, which it extends. */}}
 {{- define "corral.declarations" }}
 {{- $root := first . }}
+{{- $first := index . 1 }}
 {{- $job := last . }}
 {{- $values := $root.Values }}
 {{- $documents := list }}
@@ -19,7 +20,7 @@
   {{- end }}
 {{- end }}
 {{- $args := list "--" "/etc/corral/declarations" }}
-{{- $mounts := list (dict "name" "declarations" "path" "declarations" "source" (dict "configMap" (dict "name" (print (include "corral.name" $root) "-declarations")))) }}
+{{- $mounts := list }}
 {{- range $number, $secret := uniq $passwords }}
   {{- $mounts = append $mounts (dict "name" (print "password-" $number) "path" (print "passwords/" $secret) "source" (dict "secret" (dict "secretName" $secret "optional" true))) }}
 {{- end }}
@@ -32,11 +33,16 @@
 {{- with $values.kafka.balance.throttle }}{{ $args = concat $args (list "--throttle" (include "corral.text" .)) }}{{ end }}
 {{- $_ := set $job "args" (concat $job.args $args) }}
 {{- $_ := set $job "mounts" $mounts }}
+{{- /* The first Job checks them before Helm changes any other object. */}}
+{{- range $name, $reader := dict "drain" $first "declarations" $job }}
+{{- $source := dict "configMap" (dict "name" (print (include "corral.name" $root) "-" $name)) }}
+{{- $_ := set $reader "mounts" (append ($reader.mounts | default list) (dict "name" "declarations" "path" "declarations" "source" $source)) }}
 ---
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  {{- include "corral.metadata" (list $root "declarations") | nindent 2 }}
+  {{- include "corral.metadata" (list $root $name (ternary (include "corral.firstHook" $root | fromJson) dict (eq $name "drain"))) | nindent 2 }}
 data:
   declarations.yaml: {{ join "\n---\n" $documents | toJson }}
+{{- end }}
 {{- end }}

@@ -72,6 +72,11 @@ The pods come first, because the Service has no endpoint while the cluster has n
 ["node", "admin", "corral-jobs", "corral-console", "corral-registry", "corral-node-2", "corral-jobs-2", "corral-console-2", "corral-registry-2"]
 {{- end }}
 
+{{/* The annotations of what the first Job needs, in JSON. */}}
+{{- define "corral.firstHook" -}}
+{"helm.sh/hook": "pre-upgrade,pre-rollback", "helm.sh/hook-weight": "-1", "helm.sh/hook-delete-policy": "before-hook-creation,hook-succeeded"}
+{{- end }}
+
 {{- define "corral.image" -}}
 {{- with .Values.image }}
 {{- list .registry .repository | compact | join "/" }}:{{ include "corral.text" .tag | default $.Chart.AppVersion }}{{ with .digest }}@{{ . }}{{ end }}

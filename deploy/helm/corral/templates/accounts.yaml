@@ -8,7 +8,7 @@ The last Job also keeps the copies of the Secrets, restarts pods for them, and s
 {{- $hook := dict }}
 {{- if eq $account "drain" }}
   {{- /* Argo CD runs that Job before the first install too, when no other object exists. */}}
-  {{- $hook = dict "helm.sh/hook" "pre-upgrade,pre-rollback" "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+  {{- $hook = include "corral.firstHook" $ | fromJson }}
 {{- end }}
 ---
 apiVersion: v1

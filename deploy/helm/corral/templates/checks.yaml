@@ -15,6 +15,7 @@
   "auth.existingSecret, auth.usersSecret and monitoring.tokenSecret need auth.enabled" (and (or .auth.existingSecret .auth.usersSecret .monitoring.tokenSecret) (not .auth.enabled))
   "topics and users need kafka.enabled, and users also need auth.enabled" (or (and (or .topics .users) (not .kafka.enabled)) (and .users (not .auth.enabled)))
   "apply.prune needs at least one entry in topics or users" (and (.apply | default dict).prune (not (or .topics .users)))
+  "apply.keep needs topics, users or all in apply.prune" (and (.apply | default dict).keep (not (without (.apply.prune | default list) "settings" "acls" "quotas")))
   "controller.idle needs controller.dedicated; use kafka.idle" (and .controller.idle (not .controller.dedicated))
   "enabled=false needs `condition: NAME.enabled` where the parent chart lists this one as a dependency" (eq (toString .enabled) "false")
   "kafka.external.enabled needs kafka.external.host" (and $external.enabled (not $external.host))

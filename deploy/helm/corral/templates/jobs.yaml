@@ -45,7 +45,7 @@
 {{- if and $values.auth.enabled (not $values.monitoring.tokenSecret) }}
   {{- $_ := set $finish.env "CORRAL_EMPTY_TOKEN_SECRET" (include "corral.tokenSecret" .) }}
 {{- end }}
-{{- if or $values.topics $values.users }}{{ include "corral.declarations" (list . $finish) }}{{ end }}
+{{- if or $values.topics $values.users }}{{ include "corral.declarations" (list . $drain $finish) }}{{ end }}
 
 {{- range $job, $spec := dict "drain" $drain "finish" $finish }}
 ---
@@ -54,7 +54,7 @@ kind: Job
 metadata:
   {{- include "corral.metadata" (list $ $job (dict
     "helm.sh/hook" $spec.hook "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded"
-    "helm.sh/hook-output-log-policy" (ternary "hook-failed" "hook-failed,hook-succeeded" (empty $spec.mounts))
+    "helm.sh/hook-output-log-policy" (ternary "hook-failed,hook-succeeded" "hook-failed" (has "--" $spec.args))
   )) | nindent 2 }}
 spec:
   backoffLimit: 3

@@ -128,7 +128,7 @@ class Scaling:
         self._credentials.write_kafka_client(self._part)
         if not self._wait_for_pods(brokers):
             return
-        self._call(self._set_passwords)
+        self.set_users()
         if gone := self._surplus(brokers):
             self._command("remove-broker", *_id_option(gone), *self._limits)
         survey = self._call(survey_cluster)
@@ -170,6 +170,10 @@ class Scaling:
                 self._report(reported := reason)
             time.sleep(backoff.next())
         raise OpsError(f"gave up {reported}")
+
+    def set_users(self) -> None:
+        """Give the users of ``auth.usersSecret`` their passwords."""
+        self._call(self._set_passwords)
 
     async def _set_passwords(self, client: KafkaClient) -> None:
         for user, password in self._credentials.users().items():

@@ -10,7 +10,7 @@ from corral.ops.pods.api import KubernetesApi
 from corral.ops.pods.certificates import check_certificate
 from corral.ops.pods.credentials import OWN_USERS, Credentials
 from corral.ops.pods.errors import FinalError
-from corral.ops.pods.preflight import check_settings
+from corral.ops.pods.preflight import check_declarations, check_settings
 from corral.ops.pods.rollout import ROLLOUT_S, Rollout
 from corral.ops.pods.rotation import WEB, Step, certificate_step, password_step
 from corral.ops.pods.scaling import Scaling
@@ -43,6 +43,7 @@ class Upgrade:
     def before(self, brokers: int) -> None:
         """Refuse what the new pods could not run with, and empty the brokers that will go."""
         check_settings(self._environment, self._report)
+        check_declarations()
         if self._api.is_configured:
             try:
                 pods = self._api.stateful_set()
@@ -96,9 +97,15 @@ class Upgrade:
         if self._has_kafka:
             scaling = self._scaling()
             if apply_arguments:
-                kept = [word for user in (*OWN_USERS, *self._credentials.users()) for word in ("--keep", user)]
-                scaling.run_command("apply", *apply_arguments, *kept)
+                self._apply(scaling, apply_arguments)
             scaling.finish(brokers, balances=balances)
+
+    def _apply(self, scaling: Scaling, arguments: Sequence[str]) -> None:
+        """The users of ``auth.usersSecret`` come first, because a declaration may give them only ACLs and quotas."""
+        scaling.set_users()
+        pruned = arguments[arguments.index("--prune") + 1].split(",") if "--prune" in arguments else []
+        kept = (*OWN_USERS, *self._credentials.users()) if {"users", "all"} & set(pruned) else ()
+        scaling.run_command("apply", *arguments, *(f"--keep={user}" for user in kept))
 
     def _bring_pods_in_line(self, *, is_install: bool, may_leave: bool) -> bool:
         """Whether all pods serve, with the operator's Secrets. With ``may_leave``, slow pods do not fail the Job."""

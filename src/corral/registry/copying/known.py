@@ -110,7 +110,7 @@ class Schemas:
                 self.max_id = max(self.max_id, int(json.loads(value)["maxId"]))
 
     def _note_entries(self, key: Mapping[str, Any], value: Mapping[str, Any] | None) -> None:
-        kind, subject = key["keytype"], key.get("subject")
+        kind, subject = key["keytype"], key.get("subject") or ""
         if kind in _SETTINGS:
             what, fields = _SETTINGS[kind], {name: each for name, each in (value or {}).items() if each is not None}
             fields.pop("subject", None)

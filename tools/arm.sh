@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Builds the wheel for Arm Linux, and tests it under qemu's user mode. Arguments go to pytest.
+# It takes about 12 minutes of CPU. `-m "not control and not soak"` adds the slow tests of the C extension.
 # It needs Debian or Ubuntu, and tools/peers.sh for the clients. Arm's Python and qemu are unpacked into .peers/arm.
 # Afterwards, `.peers/arm/3.11/bin/python -m pytest FILE` runs any other test there.
 # Emulation shows results. It shows neither speed nor Arm's weaker memory order: see docs/internals/threads.md.
@@ -94,4 +95,4 @@ tests+=(
 )
 # pytest rewrites the assertions once for both processors.
 "$python" -m pytest --collect-only -qq -m "" "${tests[@]}" >/dev/null
-"$arm/bin/python" -m pytest -m "not control and not soak" -rs --timeout 1800 "$@" "${tests[@]}"
+"$arm/bin/python" -m pytest -m "interop and not control or not slow and not interop" -rs --timeout 1800 "$@" "${tests[@]}"

@@ -19,6 +19,7 @@ from corral.mysql.checks.task import check_task
 from corral.mysql.errors import ReplicationError, UnreachableError
 from corral.mysql.settings import AvroFormat, read_task
 from corral.mysql.sinks.avro.schemas import row_schema, to_connect
+from corral.mysql.sinks.avro.sink import AvroSink
 from corral.mysql.sinks.topic_clients import client_properties
 from corral.mysql.sinks.topic_producer import TopicProducer
 from corral.schemas import registry as client
@@ -327,6 +328,66 @@ def test_another_registry_is_noticed(servers: Servers) -> None:
         task.settings = replace(task.settings, topics=replace(task.settings.topics, format=AvroFormat(url)))
         with task, pytest.raises(ReplicationError, match=r"has the id 4711 for the schema that records in moved"):
             task.fail()
+
+
+@pytest.mark.parametrize("others", range(3))
+def test_an_emptied_registry_is_noticed_also_after_ddl(servers: Servers, others: int) -> None:
+    """The id of the last records is then that of the new version, or unknown, or that of another schema."""
+    name = f"emptied{others}"
+    with Broker() as broker, SchemaRegistry(broker.address) as registry:
+        if others == 1:
+            for kind in ("int", "long", "float"):
+                client.register(registry.url, kind, "Avro", f'"{kind}"')
+        task = create(Servers(servers.source, servers.broker, registry), name)
+        registry.clear()
+        if others == 2:
+            client.register(registry.url, "other", "Avro", '"int"')
+        servers.source.run(f"ALTER TABLE {name}.t ADD n INT", f"INSERT INTO {name}.t VALUES (2, 2)")
+        with task, pytest.raises(ReplicationError, match=f"no longer has the schema that records in {name}"):
+            task.fail()
+
+
+def test_keys_that_move_during_a_snapshot_remove_no_rows(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:
+    servers.broker.create_topic("midway.midway.t", partitions=2)
+    rows = ",".join(f"({number})" for number in range(300))
+    servers.source.run(
+        "CREATE DATABASE midway",
+        "CREATE TABLE midway.t (id BIGINT UNSIGNED PRIMARY KEY)",
+        f"INSERT INTO midway.t VALUES {rows}",
+    )
+    end_step = AvroSink.end_step
+
+    def die(sink: AvroSink, name: Any, state: Any) -> None:
+        end_step(sink, name, state)
+        if state.copied:
+            raise UnreachableError("killed")
+
+    def task_with(mode: str) -> Task:
+        topics = servers.topics("midway", bigint_unsigned_handling_mode=mode)
+        return servers.task("midway", include=["midway"], truncates=True, topics=topics)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(AvroSink, "end_step", die)
+        with task_with("long") as task, pytest.raises(UnreachableError, match="killed"):
+            task.fail()
+    for part in ("key", "value"):
+        client.write_policy(servers.registry.url, "config", f"midway.midway.t-{part}", {"compatibility": "NONE"})
+    with task_with("precise"):
+        assert {value["op"] for value in servers.values("midway", "midway.t", 300)} == {"r"}
+    assert b"during its snapshot" in servers.notices("midway")[b"midway.midway.t"]
+
+
+def test_a_task_does_not_guess_the_column_of_an_adjusted_name(servers: Servers) -> None:
+    columns = "id INT PRIMARY KEY, 名前 CHAR(1) DEFAULT 'n', 住所 CHAR(1)"
+    create(servers, "script", columns, hide=["script.t.住所"])
+    servers.source.run("CREATE DATABASE copy", "CREATE TABLE copy.t (id INT PRIMARY KEY, 名前 CHAR(1), 住所 CHAR(1))")
+    given = {"source": servers.topics("script"), "include": ["script"]}
+    task = servers.task("guessing", rename={"script": "copy"}, **given)
+    with task, pytest.raises(ReplicationError, match="the field __ may be the column 住所 or 名前"):
+        task.fail()
+    with servers.task("guessing", rename={"script": "copy", "script.t.__": "名前"}, **given) as task:
+        wait_until(lambda: task.error or servers.source.run("SELECT * FROM copy.t"), limit_s=LIMIT_S)
+    assert (task.error, servers.source.run("SELECT * FROM copy.t")) == (None, ((1, "n", None),))
 
 
 def test_consumers_are_told_of_moved_keys_and_lost_values(servers: Servers) -> None:

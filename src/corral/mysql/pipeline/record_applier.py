@@ -7,6 +7,7 @@ import logging
 import re
 from dataclasses import replace
 from functools import partial
+from itertools import product
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.mysql.checks.record_tables import check_debezium_tables
@@ -178,7 +179,7 @@ class RecordApplier:
         # Names of columns ignore case.
         known = {str(column.name).lower(): column for column in table.columns}
         # ``hide`` and ``rename`` have the names of the source.
-        originals = _column_names([*fields, *identity], [*names, *(str(column.name) for column in table.columns)])
+        originals = _column_names([*fields, *identity], names, [str(column.name) for column in table.columns])
         fields, identity = [originals[field] for field in fields], tuple(originals[field] for field in identity)
         schemas = [{**each, "field": originals.get(each["field"], each["field"])} for each in schemas]
         columns = {}
@@ -229,11 +230,29 @@ def _lacks(name: TableName, target: TableName) -> ReplicationError:
     return ReplicationError(f"the target has no table {target}: create it, or exclude {name}")
 
 
-def _column_names(fields: Iterable[str], columns: Collection[str]) -> dict[str, str]:
-    """The name of each field before it was adjusted for Avro, if one of these columns explains it."""
-    exact = set(map(str.lower, columns))
-    adjusted = {adjust_name(column, mode).lower(): column for mode in NameMode for column in columns}
-    return {field: field if field.lower() in exact else adjusted.get(field.lower(), field) for field in fields}
+def _column_names(fields: Iterable[str], renamed: Mapping[str, str], columns: Collection[str]) -> dict[str, str]:
+    """The name of each field before it was adjusted for Avro, if ``rename`` or one of the target's columns explains it.
+
+    Raises ReplicationError if several do: all names of one length in another script become the same underscores.
+    """
+    exact, new_names = {*renamed, *map(str.lower, columns)}, set(map(str.lower, renamed.values()))
+    candidates = [
+        *renamed,
+        *(each for each in columns if each.lower() not in new_names and each.lower() not in renamed),
+    ]
+    adjusted: dict[str, set[str]] = {}
+    for column, mode in product(candidates, NameMode):
+        adjusted.setdefault(adjust_name(column, mode).lower(), set()).add(column)
+    originals = {}
+    for field in fields:
+        found = [field] if field.lower() in exact else sorted(adjusted.get(field.lower(), [field]))
+        if len(found) > 1:
+            raise ReplicationError(
+                f"the field {field} may be the column {' or '.join(found)}: name its column in rename, as"
+                f' "DATABASE.TABLE.{field}" = "COLUMN"'
+            )
+        originals[field] = found[0]
+    return originals
 
 
 def _refuse_placeholders(image: dict[str, Any]) -> None:

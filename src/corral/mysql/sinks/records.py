@@ -239,7 +239,12 @@ class RecordSink(Sink):
             sent = self._sent_types.get(name)
             described = self._describe(encoder, name, sent)
             is_moved = self._moves_keys(name)
-            if sent is not None and sent.columns and (is_moved or sent.key != described.key):
+            if is_moved and not transaction.id and self._snapshot.pending[name].copied:
+                # A truncate record would remove the rows that the snapshot has passed.
+                cause = f"{name} has got keys that go to other partitions during its snapshot"
+                log.warning("%s: take a new one", cause)
+                self.note_unlogged(self._selection.target(name), cause)
+            elif sent is not None and sent.columns and (is_moved or sent.key != described.key):
                 change = "another primary key" if sent.key != described.key else "keys that go to other partitions"
                 self._discard(name, f"{name} has got {change}", event.header, transaction)
                 if transaction.id and self._settings.truncates:

@@ -113,12 +113,20 @@ class AvroSink(TopicSink):
         """Compare them with those of the table's last records."""
         known = self._positions.avro_topics.get(topic, {})
         last = known.get(str(name), ids)
-        if last.checksum == ids.checksum and last.value != ids.value and self.has_records(self._selection.target(name)):
+        if last.checksum == ids.checksum:
+            is_lost = last.value != ids.value
+            problem = f"has the id {ids.value} for the schema that records in {topic} name by {last.value}"
+        else:
+            is_lost = last.value == ids.value or not self._subjects.is_of_topic(last.value, topic)
+            problem = f"no longer has the schema that records in {topic} name by the id {last.value}"
+        if is_lost and self.has_records(self._selection.target(name)):
             raise ReplicationError(
-                f"the registry has the id {ids.value} for the schema that records in {topic} name by {last.value}, so"
-                " consumers cannot read them. Name the registry that has their schemas, or restore it with their ids."
-                " Otherwise delete the topic, and the table gets a new snapshot"
+                f"the registry {problem}, so consumers cannot read them. Name the registry that has their schemas, or"
+                " restore it with their ids. Otherwise delete the topic, and the table gets a new snapshot"
             )
+        if is_lost:
+            # The records of the topic's other tables are gone, too.
+            known = {}
         if last.key != ids.key:
             self._with_new_key_schema.add(name)
         if known.get(str(name)) != ids:

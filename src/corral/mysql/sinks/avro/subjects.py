@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from corral.mysql.errors import ReplicationError, UnreachableError
 from corral.mysql.schema.declarations import BOOLEAN, MAYBE_BOOLEAN, Declaration
-from corral.mysql.sinks.avro.names import adjust_name
+from corral.mysql.settings import NameMode
+from corral.mysql.sinks.avro.names import adjust_name, adjust_namespace
 from corral.mysql.sinks.avro.schemas import row_schema, to_connect
 from corral.schemas import registry
 from corral.schemas.kinds import SchemaError, SchemaUnavailableError, UnknownSchemaError
@@ -58,6 +59,15 @@ class Subjects:
                 return str(registry.read_version(self._format.registry, subject, "latest").get("schema"))
             except UnknownSchemaError:
                 return None
+
+    def is_of_topic(self, schema_id: int, topic: str) -> bool:
+        """Whether an id names a schema of a topic's change records."""
+        with waiting_for_registry():
+            try:
+                text = str(registry.read_schema(self._format.registry, schema_id).get("schema"))
+            except UnknownSchemaError:
+                return False
+        return any(f'"{adjust_namespace(topic, mode)}.Envelope"' in text for mode in NameMode)
 
     def read_fields(self, topic: str) -> list[dict[str, Any]] | None:
         """The Connect schemas of the columns in a topic's latest version; None if that is not of change records."""

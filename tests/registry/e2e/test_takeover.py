@@ -12,7 +12,7 @@ from confluent_kafka import Producer
 
 from corral.cli.container.main import main
 from corral.cli.main import corral
-from corral.ops.container.registry import registry_entries
+from corral.ops.container.registry import registry_arguments, registry_entries
 from corral.ops.container.variables import role_of
 from corral.registry.config import read_config
 from corral.schemas.registry import register
@@ -183,4 +183,11 @@ def test_the_image_starts_a_registry_for_its_variables(words, monkeypatch):
         main()
     assert variables["KAFKA_OPTS"] == "-Da=b"
     assert role_of(variables | {"KAFKA_BROKER_ID": "1"}) == "broker"
-    assert role_of(variables | {"ZOO_MY_ID": "1"}) == "server"
+    assert role_of(variables | {"ZOO_MY_ID": "1"}) == role_of(variables | {"ZOO_TICK_TIME": "500"}) == "server"
+    assert role_of(variables | {"ZOOKEEPER_SERVICE_HOST": "10.0.0.1"}) == "registry"
+
+
+def test_the_variables_of_services_and_clients_configure_no_registry():
+    variables = {"SCHEMA_REGISTRY_KAFKA_BROKERS_SERVICE_HOST": "10.0.0.1", "SCHEMA_REGISTRY_PORT": "tcp://10.0.0.2:1"}
+    variables |= {"SCHEMA_REGISTRY_HOST": "registry", "SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO": "a:b"}
+    assert (role_of(variables), registry_arguments(variables)) == ("server", [])

@@ -17,6 +17,10 @@ if TYPE_CHECKING:
 _PREFIX: Final = "SCHEMA_REGISTRY_"
 _NOT_SETTINGS: Final = re.compile(r"URL|HOME|VERSION|(\w+_)?OPTS|(TOOLS_)?LOG4J_\w+|JMX_\w+|CUB_\w+")
 """These are for clients, for Java, or for the scripts of other images."""
+_OF_CLIENTS: Final = re.compile(
+    r"HOST|PORT|URLS|ENDPOINT|USER(NAME)?|PASSWORD|API_(KEY|SECRET)|(BASIC_AUTH|SSL_TRUSTSTORE)_\w+"
+)
+"""Applications get these from a file that containers share. They alone must not open the registry to the network."""
 _BITNAMI: Final = {
     "kafka.brokers": "kafkastore.bootstrap.servers",
     "avro.compatibily.level": "schema.compatibility.level",
@@ -52,7 +56,7 @@ def registry_entries(environment: Mapping[str, str]) -> list[Entry]:
 
 def registry_arguments(environment: MutableMapping[str, str]) -> list[str]:
     """The options of ``corral registry`` in a container. Gives Java's flags, which may name a JAAS file, to Corral."""
-    if not registry_variables(environment):
+    if all(_OF_CLIENTS.fullmatch(name.removeprefix(_PREFIX)) for name in registry_variables(environment)):
         return []
     flags = (environment.get(name, "") for name in ("KAFKA_OPTS", f"{_PREFIX}OPTS"))
     environment["KAFKA_OPTS"] = " ".join(flags).strip()

@@ -65,5 +65,7 @@ def role_of(environment: Mapping[str, str]) -> str:
             )
     if variables or environment.get("CLUSTER_ID"):
         return "broker"
-    is_server = any(name in environment and not is_service_link(name, environment[name]) for name in _OF_SERVERS)
-    return "registry" if not is_server and any(map(_OF_REGISTRIES.match, environment)) else "server"
+    # Containers often share one file of variables.
+    names = [name for name, value in environment.items() if not is_service_link(name, value)]
+    is_server = any(name.startswith(("ZOO_", "ZOOKEEPER_", "ALLOW_ANONYMOUS_LOGIN")) for name in names)
+    return "registry" if not is_server and any(map(_OF_REGISTRIES.match, names)) else "server"

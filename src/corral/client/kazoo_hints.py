@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import inspect
 import sys
-from functools import partial, wraps
+import warnings
+from functools import partial, update_wrapper, wraps
 from opcode import opmap
+from types import FunctionType
 from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar, cast
 
 from corral.client.kazoo_spellings import ATTRIBUTES, CALLS, NAMES, OPERATORS
@@ -41,6 +43,15 @@ def refuse_name(module: str, name: str) -> NoReturn:
     raise ImportError(message, name=module) if is_import else AttributeError(message)
 
 
+def warn_of_truth(message: str) -> None:
+    """Warn of an object that is true, although kazoo's would be false. Called by its ``__bool__``.
+
+    It is not an error, because a program may only want to tell the object from None.
+    """
+    is_twin = sys._getframe(2).f_globals.get("__name__", "").startswith("corral.sync.")
+    warnings.warn(message, RuntimeWarning, stacklevel=4 if is_twin else 3)
+
+
 def with_kazoo_hints(kind: _Class, original: type | None = None) -> _Class:
     """Add the hints to a class. A blocking twin gets those of its ``original``."""
     names = [each.__name__ for each in reversed((original or kind).__mro__)]
@@ -54,7 +65,7 @@ def with_kazoo_hints(kind: _Class, original: type | None = None) -> _Class:
         if name in vars(kind) or name == "__init__":
             added[name] = _explained(getattr(kind, name), spelling)
     if kind.__name__ == "Client":
-        added |= {name: _StateMethod(getattr(kind, name), states) for name, states in _AWAITED_STATES.items()}
+        added |= {name: _StateMethod(getattr(kind, name)) for name in _AWAITED_STATES}
     for name, member in added.items():
         setattr(kind, name, member)
     return kind
@@ -111,23 +122,37 @@ def _explained(function: _Function, spelling: str) -> _Function:
 class _StateMethod:
     """A method of the client that waits for a state. Without a call, it tells whether the client is in that state."""
 
-    def __init__(self, function: Callable[..., Any], states: tuple[str, ...]) -> None:
+    def __init__(self, function: Callable[..., Any]) -> None:
         self._function = function
-        self._states = states
+        update_wrapper(self, function)
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        # mock.create_autospec takes only a function for a method. Its mock of anything else demands a further argument.
+        return FunctionType
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._function, name)
 
     def __get__(self, client: object, kind: type | None = None) -> Callable[..., Any]:
         if client is None:
             return self._function
         bound = _BoundStateMethod(self._function, client)
-        bound.states = self._states
+        bound.__doc__ = self.__doc__
         return bound
 
 
 class _BoundStateMethod(partial[Any]):
-    states: tuple[str, ...]
+    @property
+    def __self__(self) -> Any:
+        return self.args[0]
+
+    @property
+    def __func__(self) -> Callable[..., Any]:
+        return self.func
 
     def __bool__(self) -> bool:
-        return self.args[0].state.name in self.states
+        return self.__self__.state.name in _AWAITED_STATES[self.func.__name__]
 
     def __repr__(self) -> str:
         return repr(bool(self))

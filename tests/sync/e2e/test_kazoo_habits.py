@@ -6,9 +6,11 @@ import importlib
 import inspect
 import pkgutil
 import re
+import weakref
 from collections.abc import Iterator
 from datetime import timedelta
 from typing import Any
+from unittest.mock import create_autospec
 
 import kazoo.recipe
 import pytest
@@ -197,7 +199,6 @@ def test_kinds_of_events_equal_those_of_kazoo() -> None:
 def test_recipes_refuse_what_would_mean_something_else(zk: corral.sync.Client) -> None:
     number: Any = recipes.Counter(zk, "/counter")
     for habit, spelling in [
-        (lambda: bool(recipes.Lease(zk, "/lease", 60)), r"if lease\.take\(\)"),
         (lambda: recipes.Lease(zk, "/lease", timedelta(minutes=1)), "total_seconds"),
         (lambda: recipes.Semaphore(zk, "/permits", "me", 3), r"Semaphore\(zk, path, permits, identifier\)"),
         (lambda: recipes.Semaphore(zk, "/permits", 7, 3), "identifier is a str"),
@@ -213,15 +214,28 @@ def test_recipes_refuse_what_would_mean_something_else(zk: corral.sync.Client) -
     ]:
         with pytest.raises(TypeError, match=spelling):
             habit()
-    with pytest.warns(RuntimeWarning, match=r"size\(\)"):
-        assert recipes.Queue(zk, "/queue")
     with pytest.raises(TypeError) as raised:
         zk.get(b"/a")
     assert HINT not in str(raised.value)
     assert zk.get_children("/") == ["zookeeper"]
-    taken = recipes.Lease(zk, "/lease", 60)
-    assert taken.take()
-    assert taken
+
+
+@pytest.mark.filterwarnings("error::RuntimeWarning")
+def test_a_recipe_that_kazoo_would_call_false_is_true_with_a_warning(zk: corral.sync.Client) -> None:
+    taken, refused, untried = (recipes.Lease(zk, "/lease", 600, name) for name in "abc")
+    assert [taken.take(), refused.take(), bool(taken)] == [True, False, True]
+    for recipe, spelling in [(refused, "take"), (untried, "take"), (recipes.Queue(zk, "/queue"), "size")]:
+        with pytest.warns(RuntimeWarning, match=rf"{spelling}\(\)") as seen:
+            assert recipe
+        assert __file__ in [each.filename for each in seen]
+
+
+def test_the_waits_for_states_are_still_methods() -> None:
+    create_autospec(corral.sync.Client, instance=True).connected()
+    zk = corral.connect("127.0.0.1:1")
+    assert weakref.WeakMethod(zk.lost)() == zk.lost
+    assert zk.lost.__doc__ == corral.Client.lost.__doc__
+    assert inspect.iscoroutinefunction(zk.lost)
 
 
 def test_a_blocking_call_of_the_asyncio_client_names_the_other_one() -> None:

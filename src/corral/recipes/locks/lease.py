@@ -14,7 +14,7 @@ from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.client import DEFAULT_ACL, Created, NoNodeError, SessionExpired, Stat, TransactionError
-from corral.client.kazoo_hints import with_kazoo_hints
+from corral.client.kazoo_hints import warn_of_truth, with_kazoo_hints
 from corral.recipes.locks.lock import Lock
 from corral.recipes.ownership import OwnershipLostError
 
@@ -88,16 +88,14 @@ class Lease:
         self._acl = acl
         self._entry_path = f"{path.rstrip('/')}/lease_holder"
         self._ends_at = -math.inf
-        self._is_tried = False
 
     def __repr__(self) -> str:
         return f"<Lease {self.path} {self.identifier} {self.remaining:.1f} s>"
 
     def __bool__(self) -> bool:
-        """Raise TypeError before the first :meth:`take`. kazoo's constructor takes the lease, and its users test the
-        object: all of them would do the work at once."""
-        if not self._is_tried:
-            raise TypeError(f"{self.path}: making a Lease does not take it: use `if lease.take():`")
+        """Return True, with a warning unless it was taken: a lease of kazoo is true only for its holder."""
+        if self._ends_at == -math.inf:
+            warn_of_truth(f"{self.path}: a Lease is true even if it is not taken; use `if lease.take():`")
         return True
 
     @property
@@ -111,7 +109,6 @@ class Lease:
         Without a connection this waits for one. If the call is cancelled, the lease may have been taken all the same.
         Raises ValueError if the data is not a lease.
         """
-        self._is_tried = True
         while True:
             try:
                 async with self._lock.hold() as held:

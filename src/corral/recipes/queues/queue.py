@@ -10,7 +10,6 @@ The znodes below the queue's path (kazoo's Queue can use the same ``entries``)::
 from __future__ import annotations
 
 import asyncio
-import warnings
 from abc import abstractmethod
 from contextlib import asynccontextmanager, suppress
 from random import Random
@@ -18,7 +17,7 @@ from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from corral.client import ClientClosedError, KeeperError, Znode
 from corral.client.errors import BadVersionError, NoNodeError, RequestTooLargeError, TransactionError
-from corral.client.kazoo_hints import with_kazoo_hints
+from corral.client.kazoo_hints import warn_of_truth, with_kazoo_hints
 from corral.client.lifetimes import Closable
 from corral.recipes.queues.queue_window import PREFIX, Entries
 from corral.recipes.queues.waiting_line import WaitingLine
@@ -65,7 +64,7 @@ class BaseQueue(Closable, Generic[_T]):
 
     def __bool__(self) -> bool:
         """Return True, with a warning: an empty queue of kazoo is false."""
-        warnings.warn(f"{self.path}: a queue is true even if it is empty; use size()", RuntimeWarning, stacklevel=2)
+        warn_of_truth(f"{self.path}: a queue is true even if it is empty; use size()")
         return True
 
     async def close(self) -> None:

@@ -72,9 +72,7 @@ class Lease(Twin[AsyncLease], of=AsyncLease):
         return self._original.token
 
     def __bool__(self) -> bool:
-        """Raise TypeError before the first :meth:`take`. kazoo's constructor takes the lease, and its users test the
-        object: all of them would do the work at once.
-        """
+        """Return True, with a warning unless it was taken: a lease of kazoo is true only for its holder."""
         return self._original.__bool__()
 
     @property

@@ -6,7 +6,6 @@ import click
 import pytest
 
 from corral.cli.messaging import apply
-from corral.ops.declarations import checksums
 from corral.testing import Broker, Cluster, Server
 from tests.support.cli.declarations import SECURED, Commands, acl, as_yaml, check_life, secret, topic, user
 from tests.support.interop.kafka_brokers import CORRAL, KafkaBroker
@@ -86,24 +85,8 @@ def test_passwords_that_cannot_be_compared_are_not_called_equal(admin):
     declared = (user("unverified"), secret("unverified", "hunter2"))
     admin.apply(*declared)
     assert "passwords cannot be compared" in admin.apply(*declared, flags="--check", status=3)
-    assert "Setting passwords: 1 of 1" in admin.apply(*declared)
+    assert admin.apply(*declared).endswith("Setting passwords: 1 of 1\n1 password set without a comparison.\n")
     assert admin.apply(*declared, flags="--keep-passwords") == "Nothing to change.\n"
-
-
-def test_many_passwords_are_compared_by_their_checksum(admin, monkeypatch):
-    """This broker takes no logins, so nothing else can show that a password is the same."""
-    monkeypatch.setattr(checksums, "_GROUPS", 1)
-    users = [user(f"many-{number}") for number in range(8)]
-    first, rotated = ([secret(f"many-{n}", f"{n or start}") for n in range(8)] for start in ("first", "rotated"))
-    admin.apply(*users, *first)
-    assert admin.apply(*users, *first) == "Nothing to change.\n"
-    admin.apply(*users, *rotated, flags="--check", status=3)
-    admin.apply(*users, *rotated)
-    admin.apply(*users, *rotated, flags="--check")
-    admin.run("user create many-3 --iterations 4096", env={"CORRAL_PASSWORD": "by hand"})
-    wait_until(lambda: {"user": "many-3", "mechanism": "SCRAM-SHA-512", "iterations": 4096} in admin.rows("user list"))
-    admin.apply(*users, *rotated, flags="--check", status=3)
-    assert not checksums.checksum_groups({f"user-{number}": str(number % 7) for number in range(100)})
 
 
 def test_a_user_without_a_secret_or_with_another_login_keeps_its_password(admin):

@@ -10,7 +10,6 @@ import yaml
 from click.testing import CliRunner
 
 from corral.cli.main import corral
-from corral.ops.declarations.checksums import checksum_groups
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -101,7 +100,7 @@ def check_life(admin: Commands, logins: str) -> None:
     _check_limited_users(admin, logins)
     _check_export(admin)
     _check_pruning(admin, logins)
-    _check_checksums(admin, logins)
+    _check_many_passwords(admin)
 
 
 def _check_creation(admin: Commands, logins: str) -> dict:
@@ -249,15 +248,13 @@ def _check_pruning(admin: Commands, logins: str) -> None:
     admin.as_user(logins, "shop", "second").run("topic list")
 
 
-def _check_checksums(admin: Commands, logins: str) -> None:
-    names = list(checksum_groups({f"user-{number}": str(number) for number in range(300)})[0])
-    declared = [user(name) for name in names] + [secret(name, f"of {name}") for name in names[1:]]
-    admin.apply(*declared, secret(names[0], "first"))
-    output = admin.apply(*declared, secret(names[0], "second"))
-    assert f"Setting passwords: 1 of 1\nRenewing the checksum of unchanged passwords: {len(names) - 1} of" in output
-    admin.as_user(logins, names[0], "second").run("topic list")
-    admin.as_user(logins, names[1], f"of {names[1]}").run("topic list")
-    admin.run(f"user create {names[1]}", env={"CORRAL_PASSWORD": "by hand"})
+def _check_many_passwords(admin: Commands) -> None:
+    names = [f"user-{number}" for number in range(60)]
+    declared = [user(name) for name in names] + [secret(name, f"of {name}") for name in names]
+    admin.apply(*declared)
+    # A listener shows the iterations before a login, so they must not depend on a password.
+    assert {row["iterations"] for row in admin.rows("user list")} == {4096}
+    admin.run(f"user create {names[-1]}", env={"CORRAL_PASSWORD": "by hand"})
     wait_until(lambda: any(row["iterations"] == 8192 for row in admin.rows("user list")))
-    output = admin.apply(*declared, secret(names[0], "second"), flags="--check", status=1)
-    assert output == f"~ user {names[1]}: change the password\nThe cluster has 1 difference from the files.\n"
+    output = admin.apply(*declared, flags="--check", status=1)
+    assert output == f"~ user {names[-1]}: change the password\nThe cluster has 1 difference from the files.\n"

@@ -119,7 +119,6 @@ def apply(
         raise click.exceptions.Exit(_report_drift(plan))
     if problems := [*plan.errors, *plan.refusals, *cluster.run(validate, declared, plan)]:
         raise _failure(problems, _UNCHANGED)
-    count = counted(len(plan.changes), "change")
     if not dry_run:
         if not yes:
             _confirm(cluster, declared, policy, plan)
@@ -128,8 +127,13 @@ def apply(
             for change in left:
                 print_error(f"Error: the brokers have accepted this, but do not show it: {_describe(change)}")
             raise click.exceptions.Exit(INCOMPLETE)
-    summary = f"{count} {'would be made' if dry_run else 'made'}." if plan.changes else "Nothing to change."
-    click.echo(summary, err=as_json)
+    click.echo(_summary(plan, "would be " if dry_run else ""), err=as_json)
+
+
+def _summary(plan: Plan, tense: str) -> str:
+    parts = ((plan.changes, "change", "made"), (plan.unverified_passwords, "password", "set without a comparison"))
+    sentences = [f"{counted(len(items), noun)} {tense}{verb}." for items, noun, verb in parts if items]
+    return " ".join(sentences) or "Nothing to change."
 
 
 def _progress(doing: str, total: int) -> AbstractContextManager[Callable[[int], None]]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import secrets
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.kdf.pbkdf2 import PBKDF2HMAC
@@ -36,15 +36,8 @@ if TYPE_CHECKING:
 
 _ALGORITHMS: Final = {"sha256": hashes.SHA256(), "sha512": hashes.SHA512()}
 _SALT_BYTES: Final = 32
-_LOGINS_AT_ONCE: Final = 16
-"""Enough to hide round trips, and the 100 ms by which brokers delay a refusal."""
-
-
-class NewPassword(NamedTuple):
-    """What a credential is made from."""
-
-    text: str
-    iterations: int = ITERATIONS_MIN
+_LOGINS_AT_ONCE: Final = 32
+"""Enough to hide round trips and the 100 ms by which brokers delay a refusal, and less than their backlog of 50."""
 
 
 def _salt_password(mechanism: str, password: str, salt: bytes, iterations: int) -> bytes:
@@ -53,17 +46,15 @@ def _salt_password(mechanism: str, password: str, salt: bytes, iterations: int) 
     return PBKDF2HMAC(algorithm, algorithm.digest_size, salt, iterations).derive(password.encode())
 
 
-async def set_passwords(
-    client: KafkaClient, mechanism: str, passwords: Mapping[str, NewPassword]
-) -> Results[str, None]:
+async def set_passwords(client: KafkaClient, mechanism: str, passwords: Mapping[str, str]) -> Results[str, None]:
     """Create or replace the credentials of users for one mechanism. The broker gets only salted hashes."""
     number = next(number for number, name in MECHANISMS.items() if name == mechanism)
 
     def upsertion(user: str) -> ScramCredentialUpsertion:
-        salt, (text, iterations) = secrets.token_bytes(_SALT_BYTES), passwords[user]
-        salted = _salt_password(mechanism, text, salt, iterations)
+        salt = secrets.token_bytes(_SALT_BYTES)
+        salted = _salt_password(mechanism, passwords[user], salt, ITERATIONS_MIN)
         return ScramCredentialUpsertion(
-            name=user, mechanism=number, iterations=iterations, salt=salt, salted_password=salted
+            name=user, mechanism=number, iterations=ITERATIONS_MIN, salt=salt, salted_password=salted
         )
 
     async def send(connection: BrokerConnection, users: list[str]) -> dict[str, ClientError | None]:
@@ -97,10 +88,12 @@ async def verify_passwords(
 ) -> dict[str, bool]:
     """Whether each user can log in at a listener. ``anonymous`` is a client without SASL. Raises ClientError."""
     waiting, accepted = iter(passwords), {}
+    previous: BrokerConnection | None = None
 
     async def log_in(user: str) -> bool:
+        nonlocal previous
         exchange = ScramClient(mechanism, user, passwords[user], secrets.token_hex(20), salter=_salt_password)
-        connection = await anonymous.open(address)
+        connection = await anonymous.open(address, like=previous)
         try:
             check(await _choose(connection, mechanism))
             first = await _step(connection, exchange.answer(b""))
@@ -108,7 +101,12 @@ async def verify_passwords(
             last = None if first is None else await _step(connection, await asyncio.to_thread(exchange.answer, first))
             if last is not None:
                 exchange.answer(last)
+            previous = connection
             return exchange.is_done
+        except ClientError:
+            # Another version of Kafka may run there now.
+            previous = None
+            raise
         except AuthenticationError as error:
             raise ClientError(f"cannot verify the password of {user} at {address}: {error}") from None
         finally:

@@ -145,13 +145,16 @@ class KafkaClient:
 
     # Connections.
 
-    async def open(self, address: Address) -> BrokerConnection:
-        """A new connection, which the caller closes. Slow requests need one: a broker responds in order."""
+    async def open(self, address: Address, *, like: BrokerConnection | None = None) -> BrokerConnection:
+        """A new connection, which the caller closes. Slow requests need one: a broker responds in order.
+
+        ``like`` is an earlier connection to the same broker, whose versions are used without a request.
+        """
         authenticator, tls = self.properties.authenticator, self.properties.tls
         try:
             async with asyncio.timeout(min(timeouts.connect_s(), self.timeout_s)):
                 connection = await BrokerConnection.open(
-                    *address, self.client_id, timeout_s=self.timeout_s, login=authenticator, tls=tls
+                    *address, self.client_id, timeout_s=self.timeout_s, login=authenticator, tls=tls, like=like
                 )
         except AuthenticationFailedError as error:
             raise RefusedError(str(error)) from error

@@ -173,10 +173,12 @@ class BrokerConnection(asyncio.BufferedProtocol):
         login: Authenticator | None = None,
         tls: Contexts | None = None,
         threads: DataThreads | None = None,
+        like: BrokerConnection | None = None,
     ) -> Self:
         """Connect, negotiate versions (KIP-35), and authenticate. Raises OSError.
 
         A broker that does not respond for ``timeout_s`` loses the connection. ``threads`` receive large responses.
+        ``like`` is an earlier connection to the same broker, whose versions are used without a request.
         """
         context, address = None if tls is None else tls.current(), Address(host, port)
         transport, connection = await dial(
@@ -189,7 +191,10 @@ class BrokerConnection(asyncio.BufferedProtocol):
         if threads is not None and not connection.is_lost:
             connection._threads, connection._stream = threads.native, threads.stream_of(transport)
         try:
-            await connection._negotiate()
+            if like is None:
+                await connection._negotiate()
+            else:
+                connection._versions = like._versions.copy()
             if login is not None:
                 try:
                     await connection._authenticate(login)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.kafka.admin.acls import create_acls, delete_acls
 from corral.kafka.admin.configs import ConfigResource, ConfigType, alter_configs
-from corral.kafka.admin.passwords import NewPassword, set_passwords
+from corral.kafka.admin.passwords import set_passwords
 from corral.kafka.admin.quotas import alter_quotas
 from corral.kafka.admin.results import Results
 from corral.kafka.admin.topics import create_partitions, create_topics, delete_topics
@@ -16,7 +16,6 @@ from corral.kafka.security.acls import Filter, Permission
 from corral.ops.declarations.model import MECHANISM, USER_PREFIX
 from corral.ops.declarations.planner import by_count
 from corral.ops.declarations.user_plan import as_rules
-from corral.sasl.scram import ITERATIONS_MIN
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, Mapping
@@ -64,9 +63,6 @@ def steps(plan: Plan, declared: Declarations) -> list[Step | Reassignment]:
         user = declared.users[binding.entry.principal.removeprefix(USER_PREFIX)]
         return user.problem(str(as_rules([binding])[0]), user.acls[binding])
 
-    def credentials(passwords: Mapping[str, str]) -> dict[str, NewPassword]:
-        return {name: NewPassword(text, plan.iterations.get(name, ITERATIONS_MIN)) for name, text in passwords.items()}
-
     def reassignments(counts: Mapping[str, int]) -> Iterator[Reassignment]:
         return (Reassignment(names, count) for count, names in by_count(counts).items())
 
@@ -78,8 +74,7 @@ def steps(plan: Plan, declared: Declarations) -> list[Step | Reassignment]:
         Step("Adding ACLs", create_acls, acls(plan.added_acls, Permission.ALLOW), with_source, can_undo=True),
         Step("Creating topics", create_topics, plan.new_topics),
         Step("Changing quotas", alter_quotas, quotas, lambda entity: entity[0][1]),
-        Step("Setting passwords", _set_passwords, credentials(plan.passwords | plan.unverified_passwords)),
-        Step("Renewing the checksum of unchanged passwords", _set_passwords, credentials(plan.renewed_passwords)),
+        Step("Setting passwords", _set_passwords, plan.passwords | plan.unverified_passwords),
         *reassignments(plan.more_replicas),
         Step("Changing settings", alter_configs, settings),
         *reassignments(plan.fewer_replicas),
@@ -117,7 +112,7 @@ def _describe_acl(binding: AclBinding) -> str:
     return f"{binding.entry.principal}: {as_rules([binding])[0]}"
 
 
-async def _set_passwords(client: KafkaClient, passwords: Mapping[str, NewPassword]) -> Results[str, None]:
+async def _set_passwords(client: KafkaClient, passwords: Mapping[str, str]) -> Results[str, None]:
     return await set_passwords(client, MECHANISM, passwords)
 
 

@@ -80,10 +80,6 @@ class Plan:
     passwords: dict[str, str] = field(default_factory=dict, repr=False)
     unverified_passwords: dict[str, str] = field(default_factory=dict, repr=False)
     """They may be right already. Setting them again is the only way to be sure."""
-    renewed_passwords: dict[str, str] = field(default_factory=dict, repr=False)
-    """They are right, but share a checksum with a password that is set."""
-    iterations: dict[str, int] = field(default_factory=dict)
-    """For the credentials that are a part of a checksum."""
     deleted_passwords: list[tuple[str, str]] = field(default_factory=list)
     """Users and mechanisms."""
 

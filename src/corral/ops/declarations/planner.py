@@ -15,7 +15,6 @@ from corral.kafka.client.errors import BrokerError
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.security.acls import Operation
 from corral.ops.declarations.access import Access, caller_name
-from corral.ops.declarations.checksums import checksum_groups
 from corral.ops.declarations.logins import compare_passwords
 from corral.ops.declarations.model import MECHANISM
 from corral.ops.declarations.plan import Plan, some_names
@@ -56,10 +55,8 @@ async def make_plan(
     """Read the cluster, and plan. It changes nothing. ``verified`` users are known to have their declared password."""
     plan, brokers = Plan(), await read_brokers(client)
     users = await read_users(client) if declared.users or "users" in policy.prunes else UsersState()
-    stored = {name: each[MECHANISM] for name, each in (users.mechanisms or {}).items() if MECHANISM in each}
-    passwords = {} if policy.keeps_passwords else declared.passwords
-    groups = checksum_groups(passwords)
-    known = {*verified, *(name for group in groups if group.items() <= stored.items() for name in group)}
+    stored = {name for name, mechanisms in (users.mechanisms or {}).items() if MECHANISM in mechanisms}
+    passwords, known = {} if policy.keeps_passwords else declared.passwords, set(verified)
     doubtful = {name: text for name, text in passwords.items() if name in stored and name not in known}
     with progress("Comparing passwords", len(doubtful)) as advance:
         logins, topics = await asyncio.gather(
@@ -74,10 +71,6 @@ async def make_plan(
     if plan.deleted_topics and any((each.get("delete.topic.enable") or "").lower() == "false" for each in brokers):
         plan.refusals.append("topics cannot be pruned, because the brokers have delete.topic.enable=false")
     UserPlanner(plan, declared, users, Access(caller_name(client.properties), brokers, users.acls), policy).run(logins)
-    for group in groups:
-        if any(name in plan.passwords or name in plan.unverified_passwords for name in group):
-            plan.iterations |= group
-            plan.renewed_passwords |= {name: passwords[name] for name in group if logins.get(name)}
     return plan
 
 

@@ -56,6 +56,7 @@ class World:
             lambda: 1,
             self.timers,
             lambda: self.now_ms + self.ahead_ms,
+            lambda _: False,
         )
         self.coordinator.start_loading(0, 5)
         for key, value in tuple(self.stored):

@@ -101,6 +101,11 @@ def _end(
                 f"no open transaction of {topic}-{index} begins at offset {start_offset}"
                 + (f"; the start offsets are {others}" if others else "")
             )
+        if chosen.hangs is None:
+            raise click.ClickException(
+                f"it is not known whether the transaction at offset {start_offset} of {topic}-{index} hangs: ACLs may"
+                " hide its producer. Give this user DESCRIBE on all transactional ids"
+            )
         if not chosen.hangs:
             raise click.ClickException(
                 f"the transaction at offset {start_offset} of {topic}-{index} does not hang: its producer or its"

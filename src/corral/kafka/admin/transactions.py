@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.admin.cluster import describe_cluster, describe_topics
 from corral.kafka.admin.results import Results, outcome, scatter, to_each_broker
@@ -33,6 +33,9 @@ if TYPE_CHECKING:
     from corral.kafka.client.connection import BrokerConnection
     from corral.kafka.client.errors import ClientError
 
+_UNUSED_ID: Final = "__corral_any_transactional_id"
+"""Only an ACL for all transactional ids is likely to cover this one."""
+
 
 class PartitionTransaction(NamedTuple):
     """A transaction that has records in a partition, and no marker yet."""
@@ -52,7 +55,8 @@ class DescribedTransaction(NamedTuple):
     transaction: PartitionTransaction
     transactional_id: str | None
     coordinator_state: str | None
-    hangs: bool
+    hangs: bool | None
+    """None if ACLs may hide its producer from this user."""
 
 
 async def open_transactions(
@@ -89,16 +93,25 @@ async def open_transactions(
 
 async def _coordinator_states(
     client: KafkaClient, brokers: Collection[int], producer_ids: Collection[int]
-) -> dict[int, DescribeTransactionsTransactionState]:
-    """The states of producers at their coordinators, as far as the user may describe them. Raises ClientError."""
+) -> tuple[dict[int, DescribeTransactionsTransactionState], bool]:
+    """The states of producers at their coordinators, and whether ACLs may hide some. Raises ClientError."""
+    may_hide = False
 
     async def send(
         connection: BrokerConnection, batch: list[int]
     ) -> dict[int, list[DescribeTransactionsTransactionState]]:
+        nonlocal may_hide
         request = ListTransactionsRequest(producer_id_filters=sorted(producer_ids))
         listed = await connection.request(request, ListTransactionsResponse)
         check(listed.error_code)
         names = [each.transactional_id for each in listed.transaction_states]
+        if len(names) < len(producer_ids):
+            # Apache's brokers do not say that they have filtered the list.
+            probe = await connection.request(
+                DescribeTransactionsRequest(transactional_ids=[_UNUSED_ID]), DescribeTransactionsResponse
+            )
+            codes = [each.error_code for each in probe.transaction_states]
+            may_hide |= listed.hides_producers or ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED in codes
         described = await connection.request(
             DescribeTransactionsRequest(transactional_ids=names), DescribeTransactionsResponse
         )
@@ -108,7 +121,7 @@ async def _coordinator_states(
         return {batch[0]: states}
 
     found = (await scatter(client, brokers, to_each_broker, send)).complete("list the transactions of broker {}")
-    return {state.producer_id: state for states in found.values() for state in states}
+    return {state.producer_id: state for states in found.values() for state in states}, may_hide
 
 
 async def _check_coordinators(client: KafkaClient) -> None:
@@ -143,7 +156,7 @@ async def describe_open(
     if not transactions:
         return []
     brokers = (await describe_cluster(client, with_topics=False)).brokers
-    states = await _coordinator_states(client, brokers, {each.producer_id for each in transactions})
+    states, may_hide = await _coordinator_states(client, brokers, {each.producer_id for each in transactions})
     if any(each.producer_id not in states for each in transactions):
         await _check_coordinators(client)
     reported = (await undecided_transactions(client, brokers)).complete("list the transactions of broker {}")
@@ -155,7 +168,9 @@ async def describe_open(
     for each in transactions:
         state = states.get(each.producer_id)
         is_live = state is not None and state.is_going_to_end(each.partition, each.producer_epoch)
-        hangs = not is_live or (*each.partition, each.start_offset) in undecided
+        hangs = None if state is None and may_hide else not is_live
+        if (*each.partition, each.start_offset) in undecided:
+            hangs = True
         if (each.partition, each.start_offset) in still_open:
             name, title = (None, None) if state is None else (state.transactional_id, state.transaction_state)
             described.append(DescribedTransaction(each, name, title, hangs))

@@ -53,6 +53,12 @@ WRITE_RETRY_MS: Final = 100
 """Pause before a change that must not be lost is written again."""
 BUSY_WAIT_MS: Final = 100
 """How long a request that adds partitions waits for another change. Its broker's later requests wait with it."""
+LOST_EPOCHS: Final = 4096
+"""The epochs that a transactional id skips after a power failure. Version 2 uses one for each transaction.
+
+The journal may have lost their records. A producer that got one of them again would continue its predecessor's open
+transaction, and its first batches would be taken for duplicates.
+"""
 
 Identity = tuple[int, int]
 """Producer id and epoch."""
@@ -76,7 +82,16 @@ class ProducerIds(Protocol):
 class Entry:
     """A transactional id: its state, and the change that is being written."""
 
-    __slots__ = ("cancel_markers", "current", "following", "key", "partition", "transactional_id", "waiting")
+    __slots__ = (
+        "cancel_markers",
+        "current",
+        "following",
+        "key",
+        "lost_epochs",
+        "partition",
+        "transactional_id",
+        "waiting",
+    )
 
     def __init__(self, transactional_id: str, key: bytes, partition: int, current: Transaction) -> None:
         self.transactional_id = transactional_id
@@ -87,6 +102,8 @@ class Entry:
         self.following: Transaction | None = None
         """The next state, while it is being written."""
         self.cancel_markers: Callable[[], None] | None = None
+        self.lost_epochs = 0
+        """How many epochs after the current one may have been given out."""
         self.waiting: tuple[Callable[..., None], ...] = ()
         """Requests to repeat when no change is being written and the last transaction is complete."""
 
@@ -103,11 +120,14 @@ class TransactionCoordinator:
         partition_count: Callable[[], int],
         timers: Timers,
         wall_ms: Callable[[], int],
+        may_lack_records: Callable[[int], bool],
     ) -> None:
         """``partition_count`` tells how many partitions ``__transaction_state`` has.
 
-        ``wall_ms`` is the time since the epoch, for what is stored.
+        ``wall_ms`` is the time since the epoch, for what is stored. ``may_lack_records`` tells whether a partition has
+        been through a power failure.
         """
+        self._may_lack_records = may_lack_records
         self._settings = settings
         self._journal = journal
         self._producer_ids = producer_ids
@@ -154,7 +174,9 @@ class TransactionCoordinator:
         self._loading.discard(partition)
         if not self._timers.is_running(_EXPIRY):
             self._schedule_expiry(now_ms)
+        lost_epochs = LOST_EPOCHS if self._may_lack_records(partition) else 0
         for entry in tuple(self._partitions[partition].values()):
+            entry.lost_epochs = lost_epochs
             if entry.current.state in ENDING:
                 self._write_markers(entry, now_ms)
             elif entry.current.state is State.ONGOING:
@@ -275,12 +297,16 @@ class TransactionCoordinator:
             self.initialize(entry.transactional_id, timeout_ms, expected, reply, now_ms)
             return
         try:
-            begun = transitions.initialize(entry.current, expected, timeout_ms, self._wall_ms(), new_producer_id)
+            begun = transitions.initialize(
+                entry.current, expected, timeout_ms, self._wall_ms(), new_producer_id, entry.lost_epochs
+            )
         except RequestError as error:
             reply(error.code, (NO_PRODUCER, NO_EPOCH))
             return
 
         def stored(code: ErrorCode) -> None:
+            if not code:
+                entry.lost_epochs = 0
             reply(code, (NO_PRODUCER, NO_EPOCH) if code else (begun.producer_id, begun.epoch))
 
         self._store(entry, begun, stored, now_ms)

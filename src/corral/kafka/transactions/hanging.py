@@ -8,6 +8,9 @@ In transaction version 2 each transaction has an epoch of its own, which tells t
 epoch for many transactions, so these are counted on both sides. An earlier failure may have taken some
 from one side only, so a count that spans an election ends no transaction. A single replica keeps its leader epoch
 through a restart. There the times have to agree with the count, but they never decide.
+
+A count is often ambiguous, because compaction has removed its beginning. The coordinator's live transaction is then the
+usual explanation. After a power failure, its marker has to be right for each other one that the times leave possible.
 """
 
 from __future__ import annotations
@@ -56,6 +59,8 @@ class EarlierMarkers(NamedTuple):
     """Whether the epoch's batches, up to the open transaction's first one, have more than one leader epoch."""
     last_ms: int | None = None
     """When the last marker was written."""
+    created_ms: int = -1
+    """When the topic was created. Earlier transactions have written to another topic with its name."""
 
 
 @dataclass(slots=True)
@@ -76,12 +81,16 @@ class JournalHistory:
     """Whether a transaction with the partition is not completed yet."""
     is_committing: bool = False
     """Whether the commit of that transaction is decided. The coordinator repeats its markers after a restart."""
+    is_aborting: bool = False
+    """Whether its abort is decided."""
     has_own_epoch: bool = False
     """Whether the last of :attr:`results` followed transaction version 2."""
     leader_epochs: set[int] = field(default_factory=set)
     """The journal's leader epochs in which the producer has got its epoch, or has added partitions."""
     starts_ms: list[int] = field(default_factory=list)
     """When the transactions of :attr:`results` began, and the live one."""
+    ends_ms: list[int] = field(default_factory=list)
+    """When their results were decided. The markers come later."""
 
     def add(self, transactional_id: str, state: Transaction, leader_epoch: int) -> None:
         """Take the next record of the journal, with the leader epoch of its batch."""
@@ -111,19 +120,21 @@ class JournalHistory:
         if state.state is State.ONGOING or is_ending:
             self.is_live |= own_epoch == wanted.epoch and wanted.partition in state.partitions
             self.is_committing = self.is_live and state.state is State.PREPARE_COMMIT and not is_raised
+            self.is_aborting = self.is_live and state.state is State.PREPARE_ABORT
             self.starts_ms[len(self.results) :] = [state.started_ms] if self.is_live else []
+            self.ends_ms[len(self.results) :] = [state.updated_ms] if self.is_live else []
             return
         # Only the completion counts: the coordinator disregards a record whose write has timed out.
         if self.is_live and is_completed:
             self.results.append(state.state is State.COMPLETE_COMMIT)
             self.has_own_epoch = is_raised and own_epoch == wanted.epoch
-        self.is_live = self.is_committing = False
-        del self.starts_ms[len(self.results) :]
+        self.is_live = self.is_committing = self.is_aborting = False
+        del self.starts_ms[len(self.results) :], self.ends_ms[len(self.results) :]
 
     @property
-    def needs_markers(self) -> bool:
-        """Whether a count of the partition's markers can change what :func:`decide` returns."""
-        return self.is_complete and (self.is_committing or bool(self.results)) and not self.is_exact
+    def is_ambiguous(self) -> bool:
+        """Whether the open transaction may be one of several, so that the partition's markers have to tell."""
+        return (self.is_committing or bool(self.results)) and not self.is_exact
 
     @property
     def is_exact(self) -> bool:
@@ -147,24 +158,56 @@ def decide(
     results = [*known, Verdict.LIVE] if history.is_live else [*known]
     if not history.is_live or history.is_committing:
         results.append(Verdict.FORGOTTEN)
-    # The open transaction is one of those from ``first`` to ``last``.
-    last = len(results) - 1
-    first = min(markers.with_records, last)
-    if markers.has_all_records:
-        # Transactions before the first batch have no records here. A producer commits no such transaction.
-        uncounted = 0 if markers.has_whole_log else [*history.results, True].index(True)
-        last = min(markers.total + uncounted, last)
-    possible = set(results[first : last + 1])
+    counted = _counted_range(history, markers, len(results))
+    possible = {results[index] for index in counted}
     if Verdict.LIVE in possible:
         return Verdict.LIVE
-    is_in_doubt = markers.spans_election or len(history.leader_epochs) > 1
+    is_in_doubt = _spans_election(history, markers)
     if has_one_replica and markers.last_ms is not None:
         # By the times, it is the first transaction that has begun after the last marker.
         earliest = sum(start_ms < markers.last_ms for start_ms in history.starts_ms)
         latest = sum(start_ms <= markers.last_ms for start_ms in history.starts_ms)
-        is_in_doubt |= earliest > last or latest < first
+        is_in_doubt |= earliest >= counted.stop or latest < counted.start
     if is_in_doubt:
         possible = set(results)
     if len(possible) == 1:
         return possible.pop()
     return Verdict.UNDECIDED if possible & {Verdict.COMMIT, Verdict.LIVE} else Verdict.ABORT
+
+
+def rival_results(history: JournalHistory, markers: EarlierMarkers) -> frozenset[bool]:
+    """Whether the open transaction is committed, for each way in which it may be another than the live one."""
+    live = len(history.results)
+    count = live + 1 + history.is_committing
+    is_counted = history.is_complete and not _spans_election(history, markers)
+    possible = _counted_range(history, markers, count) if is_counted else range(count)
+    # A marker follows the end of its transaction, and precedes the next start. The middle allows for unequal clocks.
+    middles_ms = [(start + end) / 2 for start, end in zip(history.starts_ms, history.ends_ms, strict=True)]
+    since_ms = markers.created_ms if markers.last_ms is None else markers.last_ms
+    rivals = {
+        is_commit
+        for index, (is_commit, middle_ms) in enumerate(zip(history.results, middles_ms, strict=False))
+        if index in possible and since_ms <= middle_ms
+    }
+    # The marker of the live transaction is there already if the journal has lost the next one.
+    if live + 1 in possible and markers.last_ms is not None and markers.last_ms > middles_ms[-1]:
+        rivals.add(False)
+    return frozenset(rivals)
+
+
+def _counted_range(history: JournalHistory, markers: EarlierMarkers, count: int) -> range:
+    """Which of the epoch's ``count`` transactions the open one can be."""
+    last = count - 1
+    first = min(markers.with_records, last)
+    if markers.has_all_records:
+        # Transactions before the first batch have no records here. A producer commits no such transaction, unless it
+        # has begun its sequence numbers again in a topic that was created again.
+        uncounted = sum(start_ms < markers.created_ms for start_ms in history.starts_ms)
+        if not markers.has_whole_log:
+            uncounted += [*history.results[uncounted:], True].index(True)
+        last = min(markers.total + uncounted, last)
+    return range(first, last + 1)
+
+
+def _spans_election(history: JournalHistory, markers: EarlierMarkers) -> bool:
+    return markers.spans_election or len(history.leader_epochs) > 1

@@ -20,12 +20,17 @@ from corral.kafka.transactions.transaction import (
 
 
 def initialize(
-    transaction: Transaction, expected: tuple[int, int] | None, timeout_ms: int, now_ms: int, new_producer_id: int
+    transaction: Transaction,
+    expected: tuple[int, int] | None,
+    timeout_ms: int,
+    now_ms: int,
+    new_producer_id: int,
+    skipped_epochs: int = 0,
 ) -> Transaction:
     """A producer starts, or recovers: it gets the next epoch, which fences earlier producers.
 
     ``expected`` are the id and epoch that the producer had so far. ``new_producer_id`` is taken if the current one has
-    no epochs left.
+    no epochs left. ``skipped_epochs`` are left out because producers may have them already.
     """
     begun = transaction._replace(
         timeout_ms=timeout_ms,
@@ -54,7 +59,8 @@ def initialize(
             previous_producer_id=transaction.producer_id,
             previous_epoch=epoch if expected is not None else NO_EPOCH,
         )
-    return begun._replace(epoch=epoch + 1, previous_epoch=epoch if expected is not None else NO_EPOCH)
+    next_epoch = min(epoch + 1 + skipped_epochs, EPOCH_MAX - 1)
+    return begun._replace(epoch=next_epoch, previous_epoch=epoch if expected is not None else NO_EPOCH)
 
 
 def add_partitions(

@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from corral.kafka.admin.transactions import PartitionTransaction, describe_open
+from corral.kafka.admin.transactions import PartitionTransaction, describe_open, open_transactions
 from corral.kafka.client.client import KafkaClient
 from corral.kafka.client.errors import UnavailableError
 from corral.kafka.client.properties import ClientProperties
@@ -34,8 +34,9 @@ from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
 from corral.kafka.security.acls import CLUSTER_NAME, Entry, Operation, Pattern, Permission, ResourceType
 from corral.kafka.security.authorizer import ACL_AUTHORIZER
-from corral.kafka.server.coordinators.transaction_evidence import NoEvidenceError, TransactionEvidence
+from corral.kafka.server.coordinators.transaction_evidence import NO_MARKERS, NoEvidenceError, TransactionEvidence
 from corral.kafka.transactions.coordinator import TransactionCoordinator
+from corral.system.disk.filesystem import FileSystem
 from tests.support.kafka.batch_requests import outcomes, request_of
 from tests.support.kafka.broker_cluster import broker_cluster
 from tests.support.waiting import until
@@ -123,7 +124,7 @@ class Site:
         """The log keeps what it has now."""
         shutil.copytree(self.log.directory.with_name(name), self.cluster.directory / "kept" / name)
 
-    async def lose_power(self):
+    async def lose_power(self, *, keeps_page_cache=False):
         directory = self.log.directory.parent
         await self.cluster.kill(1, session_ends=True)
         for kept in (self.cluster.directory / "kept").glob("*"):
@@ -131,7 +132,20 @@ class Site:
             kept.rename(directory / kept.name)
         for checkpoint in directory.glob("*offset-checkpoint"):
             checkpoint.unlink()
-        await self.cluster.start(1)
+        with pytest.MonkeyPatch.context() as patch:
+            if not keeps_page_cache:
+                patch.setattr(FileSystem, "page_cache_id", lambda *_: "")
+            await self.cluster.start(1)
+
+    def forget_beginning(self, monkeypatch):
+        """A count misses the producer's first batch, as in a compacted partition."""
+        count = TransactionEvidence._count_from
+
+        async def count_later(*arguments):
+            markers, size = await count(*arguments)
+            return markers._replace(has_all_records=False, with_records=0), size
+
+        monkeypatch.setattr(TransactionEvidence, "_count_from", count_later)
 
     async def undecided(self):
         """The start offsets of the transactions that the broker reports."""
@@ -258,11 +272,80 @@ async def test_a_count_after_an_earlier_loss_of_the_journal_ends_nothing(tmp_pat
         assert await site.undecided() == [offset]
 
 
-async def test_a_topic_that_was_created_again_lacks_earlier_transactions(tmp_path):
+@pytest.mark.parametrize("commits", [False, True])
+async def test_the_live_transaction_ends_an_older_one_only_with_the_same_result(tmp_path, monkeypatch, commits):
+    async with site_in(tmp_path, 1) as site:
+        site.forget_beginning(monkeypatch)
+        await site.transactions(False)
+        offset = await site.write()
+        site.write_back(PARTITION)
+        await site.end(True)
+        await site.write()
+        await site.lose_power()
+        if commits:
+            await site.end(True)
+            assert await site.is_committed(offset)
+        else:
+            await asyncio.sleep(200)
+            assert (await site.undecided(), site.log.last_stable_offset) == ([offset], offset)
+
+
+@pytest.mark.parametrize("is_killed", [False, True], ids=["the last marker agrees", "a kill"])
+async def test_an_ambiguous_count_alone_needs_no_operator(tmp_path, monkeypatch, is_killed):
+    monkeypatch.setattr(FileSystem, "page_cache_id", lambda *_: "the first boot")
+    async with site_in(tmp_path, 1) as site:
+        site.forget_beginning(monkeypatch)
+        await site.transactions(True, True)
+        offset = await site.write()
+        if is_killed:
+            monkeypatch.setattr(TransactionEvidence, "_count_from", lambda *_: asyncio.sleep(0, (NO_MARKERS, 0)))
+        await site.lose_power(keeps_page_cache=is_killed)
+        await asyncio.sleep(200)
+        assert not await site.is_committed(offset)
+
+
+async def test_a_repeated_commit_does_not_reach_the_next_transaction_without_a_count(tmp_path, monkeypatch):
+    async with site_in(tmp_path, 1) as site:
+        site.forget_beginning(monkeypatch)
+        await site.write()
+        complete = TransactionCoordinator._complete
+        with monkeypatch.context() as patch:
+            patch.setattr(
+                TransactionCoordinator, "_complete", lambda *args: (site.write_back(JOURNAL), complete(*args))
+            )
+            await site.end(True)
+        forgotten = await site.write()
+        await site.lose_power()
+        await asyncio.sleep(60)
+        assert (await site.undecided(), site.log.last_stable_offset) == ([forgotten], forgotten)
+
+
+@both_versions
+@pytest.mark.parametrize("stays_open", [False, True])
+async def test_no_epoch_that_the_journal_has_lost_is_given_out_again(tmp_path, version, stays_open):
+    async with site_in(tmp_path, version) as site:
+        site.write_back(JOURNAL)
+        await site.initialize()
+        old_epoch, old = site.identity[1], await site.write()
+        if not stays_open:
+            await site.end(False)
+        await site.lose_power()
+        await site.initialize()
+        assert site.identity[1] > old_epoch + 1
+        epoch, new = site.identity[1], await site.write()
+        await site.end(True)
+        assert (await site.is_committed(old), await site.is_committed(new)) == (False, True)
+        await site.initialize()
+        assert site.identity[1] == epoch + version
+
+
+@pytest.mark.parametrize("restarts_sequence", [False, True])
+async def test_a_topic_that_was_created_again_lacks_earlier_transactions(tmp_path, restarts_sequence):
     async with site_in(tmp_path, 1) as site:
         await site.transactions(True)
         await site.cluster.ask(1, DeleteTopicsRequest(topic_names=["t"], timeout_ms=10_000), 4)
         await site.cluster.create("t", replicas=1)
+        site.sequence *= not restarts_sequence
         offset = await site.write()
         await site.lose_power()
         await asyncio.sleep(5)
@@ -354,6 +437,33 @@ async def test_the_commands_do_not_take_an_absent_coordinator_for_a_hanging_tran
         async with KafkaClient(ClientProperties(bootstrap_servers=f"127.0.0.1:{other.port}")) as client:
             with pytest.raises(UnavailableError, match=f"{JOURNAL} has no leader"):
                 await describe_open(client, [PartitionTransaction(TopicPartition("t", 0), 0, 0, 0, 0, 0)])
+
+
+@pytest.mark.parametrize(
+    ("rights", "hangs"),
+    [({}, None), ({"*": Permission.ALLOW, "x": Permission.DENY}, None), ({"x": Permission.ALLOW}, False)],
+)
+async def test_the_commands_do_not_take_a_hidden_producer_for_a_hanging_transaction(
+    tmp_path, monkeypatch, rights, hangs
+):
+    async with site_in(
+        tmp_path, 1, authorizer_class_name=ACL_AUTHORIZER, allow_everyone_if_no_acl_found="true"
+    ) as site:
+        await site.write()
+        broker = site.cluster.brokers[1]
+        await broker.identity.acls.add(
+            Pattern(ResourceType.TRANSACTIONAL_ID, "*"), [Entry("User:other", "*", Operation.ALL, Permission.ALLOW)]
+        )
+        for name, permission in rights.items():
+            right = Entry("User:ANONYMOUS", "*", Operation.DESCRIBE, permission)
+            await broker.identity.acls.add(Pattern(ResourceType.TRANSACTIONAL_ID, name), [right])
+        if not rights:
+            # Apache's broker leaves the producer out without a word.
+            monkeypatch.setattr(TransactionCoordinator, "all_transactions", lambda _: iter(()))
+        await asyncio.sleep(1)
+        async with KafkaClient(ClientProperties(bootstrap_servers=f"127.0.0.1:{broker.port}")) as client:
+            (found,) = (await open_transactions(client, [TopicPartition("t", 0)])).complete().values()
+            assert [each.hangs for each in await describe_open(client, found)] == [hangs]
 
 
 async def test_an_overdue_transaction_is_found_without_an_election(tmp_path, monkeypatch):

@@ -278,3 +278,8 @@ class LogDirectory:
         if self._lock is not None:
             self._lock.close()
             self._lock = None
+
+
+def follows_power_failure(directories: Iterable[LogDirectory], key: PartitionKey) -> bool:
+    """Whether this start has found a log without its page cache, or with a loss."""
+    return any(each.integrity is not None and key in each.integrity.doubtful for each in directories)

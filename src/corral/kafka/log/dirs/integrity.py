@@ -107,6 +107,11 @@ class DirectoryIntegrity:
         self.directory_id = new_id if last is None else last.directory_id
         self._incidents: dict[PartitionKey, Incidents] = {}
         self._flushing: set[PartitionKey] = set()
+        has_page_cache = last is not None and bool(last.page_cache_id) and last.page_cache_id == self._page_cache_id
+        self.doubtful = frozenset(
+            key for key, opened in logs.items() if opened.has_lost_records or not (was_clean or has_page_cache)
+        )
+        """The logs that this start has found after a power failure or a loss. A mere kill loses no write."""
         if start.last_generation and not start.last_directory_ids:
             # The metadata is the old copy, and the broker has reported that.
             return
@@ -119,7 +124,6 @@ class DirectoryIntegrity:
             return
         # Apache's brokers and older versions leave only the marker.
         last = last or _Checkpoint(new_id, 0, "", flushes_by_default=False, logs={})
-        has_page_cache = bool(self._page_cache_id) and self._page_cache_id == last.page_cache_id
         for key, opened in logs.items():
             incidents, has_flushed = last.logs.get(key, (Incidents(replaced=last.generation), last.flushes_by_default))
             if has_flushed and opened.config.flush_messages == 1:

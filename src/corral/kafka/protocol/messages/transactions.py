@@ -296,3 +296,5 @@ class ListTransactionsResponse(Message, key=66, versions="0-2", flexible="0+"):
     unknown_state_filters: list[str] = array(string)
     transaction_states: list[ListTransactionsTransactionState] = array(ListTransactionsTransactionState)
     undecided: list[UndecidedTransaction] = array(UndecidedTransaction, tag=PRIVATE_TAG, tagged="0+")
+    hides_producers: bool = boolean(tag=PRIVATE_TAG + 1, tagged="0+")
+    """Whether ACLs have taken one of the request's producers out of the list. Only Corral says so."""

@@ -13,13 +13,14 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from corral.client import ClientClosedError, KeeperError
+from corral.kafka.log.dirs.directory import follows_power_failure
 from corral.kafka.metadata.internal_topics import TRANSACTIONS
 from corral.kafka.protocol.messages.transactions import WritableTxnMarker
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.kafka.replication.coordinators import coordinator_partition
 from corral.kafka.server.coordinators.suspect_transactions import open_transactions
 from corral.kafka.server.coordinators.transaction_evidence import NO_MARKERS, NoEvidenceError
-from corral.kafka.transactions.hanging import JournalHistory, Verdict, decide
+from corral.kafka.transactions.hanging import JournalHistory, Verdict, decide, rival_results
 from corral.kafka.transactions.transaction import EPOCH_MAX
 from corral.system.backoff import Backoff
 from corral.system.turns import in_turns
@@ -71,6 +72,7 @@ class HangingTransactions:
         self._settings = settings
         self._clock = clock
         self._evidence = evidence
+        self._directories = logs.directories
         self._loop = loop
         self._markers = markers
         self._metadata = metadata
@@ -100,6 +102,8 @@ class HangingTransactions:
             is_unproven = transaction in self._unproven
             suspect = self._suspects.add(partition, transaction, self._loop.time() + (0 if is_unproven else _GRACE_S))
             suspect.is_unproven = is_unproven
+            if is_unproven:
+                suspect.follows_power_failure = follows_power_failure(self._directories, transaction.partition)
 
     async def _find_overdue(self) -> None:
         """The timestamps of records are the producer's, so the age of a transaction counts from its first sighting."""
@@ -182,8 +186,9 @@ class HangingTransactions:
         markers = NO_MARKERS
         # Without a count, a second look would take an undecided transaction for the live one.
         is_doubted = suspect.is_unproven or suspect.is_hanging or not history.is_live
-        if history.needs_markers and suspect.is_open and is_doubted:
-            markers = await self._evidence.count_markers(partition, transaction)
+        may_have_rivals = suspect.follows_power_failure and history.is_live and history.is_ambiguous
+        if suspect.is_open and (may_have_rivals or (is_doubted and history.is_ambiguous and history.is_complete)):
+            markers = await self._evidence.count_markers(partition, transaction, needs_all=history.is_complete)
         producer = partition.log.producers.get(transaction.producer_id)
         # The coordinator's marker may have arrived meanwhile.
         if producer is None or not suspect.is_open:
@@ -195,13 +200,19 @@ class HangingTransactions:
             may_have_expired=age_ms >= self._settings.transactional_id_expiration_ms,
             has_one_replica=self._metadata.has_one_replica(TRANSACTIONS, 0),
         )
+        suspect.rivals = rival_results(history, markers) if may_have_rivals else frozenset()
+        is_ending = history.is_committing or history.is_aborting
+        if verdict is Verdict.LIVE and is_ending and suspect.rivals - {history.is_committing}:
+            verdict = Verdict.UNDECIDED
         suspect.transactional_id = history.transactional_id
         suspect.is_live = verdict is Verdict.LIVE
         suspect.is_hanging = not suspect.is_live
-        suspect.is_disputed = verdict is Verdict.UNDECIDED and history.is_committing
+        suspect.is_disputed = verdict is Verdict.UNDECIDED and is_ending
         if verdict in (Verdict.LIVE, Verdict.UNDECIDED):
             suspect.is_unproven = False
-            self._unproven.discard(transaction)
+            # The doubt has to outlast a time as follower.
+            if not suspect.rivals:
+                self._unproven.discard(transaction)
         if verdict is Verdict.LIVE:
             suspect.problem, suspect.due_s = "", self._loop.time() + suspect.backoff.next()
         elif verdict is Verdict.UNDECIDED:

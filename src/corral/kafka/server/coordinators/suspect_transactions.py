@@ -44,7 +44,11 @@ class Suspect:
     is_unproven: bool = False
     """Whether it was open at an unclean stop, and the journal is not read yet. Any marker may be another's then."""
     is_disputed: bool = False
-    """Whether it is undecided, and the coordinator is repeating a commit that may belong to another transaction."""
+    """Whether it is undecided, and the coordinator sends a marker that may belong to another transaction."""
+    follows_power_failure: bool = False
+    """Whether it was open when the logs may have lost their ends."""
+    rivals: frozenset[bool] = frozenset()
+    """Whether it is committed, for each way in which it may be another than the live one."""
     held_since_s: float | None = None
     is_overdue: bool = False
     """Whether it has been open for longer than ``transaction.max.timeout.ms``."""
@@ -138,6 +142,10 @@ class SuspectTransactions:
                 self.changed.set()
             if now_s - suspect.held_since_s < _UNPROVEN_HOLD_S:
                 return True
+        if suspect.is_live and suspect.rivals - {marker.transaction_result}:
+            self._found_hanging(suspect)
+            suspect.is_disputed = True
+            return True
         if suspect.is_disputed and not _may_be_operators(marker, suspect.partition):
             return True
         # The end of a transaction may raise the epoch by one.

@@ -16,7 +16,7 @@ from corral.kafka.client.connection import response_of
 from corral.kafka.controller.log_ends import DEBUGGER
 from corral.kafka.log.producer_state.producers import read_marker
 from corral.kafka.metadata.internal_topics import OFFSETS, TRANSACTIONS
-from corral.kafka.metadata.znodes import PartitionState, state_path
+from corral.kafka.metadata.znodes import PartitionState, state_path, topic_path
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import (
     FetchPartition,
@@ -138,19 +138,26 @@ class TransactionEvidence:
         if (current.leader, current.leader_epoch) != (leader, leader_epoch):
             raise NoEvidenceError(key, ErrorCode.FENCED_LEADER_EPOCH)
 
-    async def count_markers(self, partition: Partition, transaction: OpenTransaction) -> EarlierMarkers:
-        """Count a producer epoch's markers before its open transaction. Raises NoEvidenceError, ProtocolError."""
+    async def count_markers(
+        self, partition: Partition, transaction: OpenTransaction, *, needs_all: bool
+    ) -> EarlierMarkers:
+        """Count a producer epoch's markers before its open transaction. Without ``needs_all``, the last one is enough.
+
+        Raises NoEvidenceError, KeeperError, ProtocolError.
+        """
+        topic = await self.zookeeper.get(topic_path(partition.topic))
         # Compaction removes markers, and the records that they have ended.
         lowest = max(partition.log.start_offset, partition.log.compacted_end)
         markers, window, budget = NO_MARKERS, _FIRST_WINDOW, _COUNTED_BYTES_MAX
         while lowest <= transaction.start_offset and budget > 0:
             start = max(transaction.start_offset - window, lowest)
             markers, size = await self._count_from(start, partition, transaction, budget)
-            if markers.has_all_records or start == lowest:
+            if markers.has_all_records or start == lowest or (markers.total and not needs_all):
                 break
             window, budget = 8 * window, budget - size
         # A compaction may have begun meanwhile.
-        return markers if partition.log.compacted_end <= lowest else NO_MARKERS
+        markers = markers if partition.log.compacted_end <= lowest else NO_MARKERS
+        return markers._replace(created_ms=topic.stat.ctime)
 
     async def _count_from(
         self, start: int, partition: Partition, transaction: OpenTransaction, budget: int

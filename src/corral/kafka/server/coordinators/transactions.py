@@ -6,6 +6,7 @@ from collections.abc import Callable
 from copy import copy
 from typing import TYPE_CHECKING
 
+from corral.kafka.log.dirs.directory import follows_power_failure
 from corral.kafka.metadata.internal_topics import TRANSACTIONS
 from corral.kafka.metadata.producer_ids import ProducerIds, highest_id
 from corral.kafka.protocol.errors import ErrorCode
@@ -81,6 +82,7 @@ class Transactions:
             lambda: metadata.partition_count(TRANSACTIONS),
             timers,
             clock.wall_ms,
+            lambda index: follows_power_failure(logs.directories, (TRANSACTIONS, index)),
         )
         self._loader = JournalLoader(TRANSACTIONS, replicas, self.coordinator, machine, is_compacted=True)
         self.admission = TransactionAdmission(clock, links, loop, metadata, node_id, replicas, self.coordinator)

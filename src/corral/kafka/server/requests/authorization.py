@@ -444,13 +444,17 @@ def _list_groups(_: MetadataCache, authorizer: Authorizer, request: Request) -> 
 
 def _list_transactions(_: MetadataCache, authorizer: Authorizer, request: Request) -> bool:
     """Transactions that the client may not see are left out."""
+    message = request.message
+    names_producers = isinstance(message, transactions.ListTransactionsRequest) and bool(message.producer_id_filters)
 
     def leave_out(response: Any) -> None:
+        found = len(response.transaction_states)
         response.transaction_states = [
             state
             for state in response.transaction_states
             if authorizer.allows(request, Operation.DESCRIBE, TRANSACTIONAL_ID, state.transactional_id)
         ]
+        response.hides_producers |= names_producers and len(response.transaction_states) < found
         response.undecided = [
             each for each in response.undecided if authorizer.allows(request, Operation.DESCRIBE, TOPIC, each.topic)
         ]

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import pytest
 
-from corral.client import Acl, KeeperError, connect
+from corral.client import Acl, Client, KeeperError, NoAuthError, NoNodeError, connect
 from corral.client.membership import ConfiguredMember, configured_members
 from corral.ops.verify.ensemble import verify_ensemble
 from corral.ops.verify.meter import Meter
@@ -130,6 +130,16 @@ async def test_what_was_not_read_is_no_success(ensemble: Ensemble) -> None:
     absent = await verify(f"{ensemble.address}/app")
     assert (absent.verdict, len(absent.members)) == (Verdict.NOT_COMPARED, 3)
     assert absent.reason.startswith(f"{ensemble.addresses[4]} cannot be read")
+
+
+@pytest.mark.parametrize(("error", "words"), [(NoAuthError, "may not read"), (NoNodeError, "name all with")])
+async def test_one_of_an_unknown_number_of_members_is_no_success(ensemble: Ensemble, monkeypatch, error, words) -> None:
+    async def fail(_) -> None:
+        raise error("/zookeeper/config")
+
+    monkeypatch.setattr(Client, "get_config", fail)
+    result = await verify(ensemble.addresses[1])
+    assert (result.verdict, words in result.reason) == (Verdict.NOT_COMPARED, True)
 
 
 def test_the_members_in_the_configuration() -> None:

@@ -16,7 +16,7 @@ from corral.kafka.records.compression import Codec
 from corral.ops.verify import keys
 from corral.ops.verify.batches import decode_records, split_batches
 from corral.ops.verify.meter import Meter
-from corral.ops.verify.repair import Recopy, check_source
+from corral.ops.verify.repair import Recopy, RefusedError, choose_source
 from corral.ops.verify.results import PartitionResult, Verdict
 from corral.ops.verify.topics import TopicVerifier
 from tests.support.kafka.scripted_replicas import Log, ScriptedReplicas, batch, marker
@@ -26,6 +26,7 @@ pytestmark = pytest.mark.virtual_time
 PLAIN = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
 COMPACT = PLAIN | {"cleanup.policy": "compact"}
 DAY = PLAIN | {"retention.ms": "86400000"}
+BOTH = {"cleanup.policy": "compact,delete"}
 
 
 async def result_of(client: ScriptedReplicas, meter: Meter | None = None) -> PartitionResult:
@@ -86,6 +87,21 @@ EQUAL = {
         COMPACT,
         Log(two_transactions(), aborted=ABORTED),
         Log([*two_transactions()[:2], two_transactions()[4]]),
+    ),
+    "a value has expired, and its tombstone is gone": lambda: (
+        DAY | BOTH,
+        Log([batch(0, "a=1", age_s=1e5), batch(1, "a="), batch(2, "b=1")]),
+        Log([batch(2, "b=1")], start=1),
+    ),
+    "a value has expired beside a compacted key": lambda: (
+        DAY | BOTH,
+        Log([batch(0, "a=1", age_s=1e5), batch(1, "b=1"), batch(2, "b=2")]),
+        Log([batch(2, "b=2")], start=1),
+    ),
+    "over retention.bytes before its compaction": lambda: (
+        PLAIN | BOTH | {"retention.bytes": "300"},
+        Log([batch(0, "a=1"), batch(9, "b=1")]),
+        Log([batch(9, "b=1")], start=1),
     ),
     "a compacted log begins later": lambda: (
         COMPACT,
@@ -212,6 +228,14 @@ DIFFERENT = {
         b"a",
         "value of offset 0 on broker 3",
     ),
+    "a missed tombstone of a value that has expired on the others": lambda: (
+        DAY | BOTH,
+        Log([batch(1, "a="), batch(2, "b=1")], start=1),
+        Log([batch(0, "a=1", age_s=1e5), batch(2, "b=1")]),
+        0,
+        b"a",
+        "value of offset 0 on broker 3",
+    ),
     "a missed abort marker": lambda: (
         COMPACT,
         Log([batch(2, "b=1", producer_id=7), marker(3, 7, commits=True)]),
@@ -235,6 +259,12 @@ NOT_COMPARED = {
     "failed disk": lambda: (PLAIN, Log(ten()), Log(ten(), error=ErrorCode.KAFKA_STORAGE_ERROR), "KAFKA_STORAGE_ERROR"),
     "no ACL": lambda: (PLAIN, *[Log(ten(), error=ErrorCode.TOPIC_AUTHORIZATION_FAILED)] * 2, "lacks READ"),
     "behind": lambda: (PLAIN, Log(ten()), Log(ten()[:2], end=4), "only up to offset 4 of 10"),
+    "far below retention.bytes, and compacted": lambda: (
+        PLAIN | BOTH | {"retention.bytes": "1000"},
+        Log(ten()),
+        Log(ten()[2:], start=4),
+        "before offset 4 are missing on broker 3",
+    ),
     "unknown settings": lambda: (None, Log(ten()), Log(changed(2)), "DESCRIBE_CONFIGS"),
     "retention has passed a hanging transaction": lambda: (
         PLAIN,
@@ -278,12 +308,30 @@ async def test_an_absent_replica_hides_no_difference_of_the_others() -> None:
     assert (result.verdict, result.replicas) == (Verdict.DIFFERS, (1, 2))
 
 
+async def test_a_missed_tombstone_is_found_below_the_start_of_a_third_replica() -> None:
+    rest = [batch(2, "b=1")]
+    logs = [Log(rest), Log([batch(0, "a=1", age_s=1e5), *rest]), Log(rest, start=2)]
+    result = await result_of(ScriptedReplicas(logs, DAY | BOTH))
+    assert (result.verdict, result.offset, result.key) == (Verdict.DIFFERS, 0, b"a")
+
+
+async def refusal_of(client: ScriptedReplicas, broker: int, *also_wrong: int) -> str | None:
+    try:
+        await choose_source(client, Recopy(TopicPartition("t", 0), broker), [broker, *also_wrong], Meter())
+    except RefusedError as error:
+        return str(error)
+    return None
+
+
 @pytest.mark.parametrize(
     ("settings", "source", "replaced", "words"),
     [
         (PLAIN, ten, lambda: changed(1), None),
         (PLAIN, lambda: changed(3), lambda: changed(3), None),
         (COMPACT, lambda: changed(3), ten, None),
+        (COMPACT, lambda: changed(3), lambda: changed(3, batch(6, "k1=new")), "lacks the newer one of offset 6"),
+        (COMPACT, lambda: changed(3), lambda: changed(3, batch(6, "k1=aborted", producer_id=7)), None),
+        (COMPACT, ten, lambda: changed(3, batch(6, "k1=another")), None),
         (PLAIN, lambda: changed(3), lambda: changed(1), "lacks the offsets 6 to 7"),
         (PLAIN, lambda: changed(4), lambda: changed(1), "lacks the offsets 8 to 9"),
         (COMPACT, lambda: changed(3, ten()[3][:-2] + b"XX"), lambda: changed(1), "offset 6 has a wrong CRC"),
@@ -292,13 +340,34 @@ async def test_an_absent_replica_hides_no_difference_of_the_others() -> None:
 async def test_no_replica_is_replaced_by_a_worse_one(settings, source, replaced, words: str | None) -> None:
     for broker, logs in ((2, [source(), replaced()]), (1, [replaced(), source()])):
         client = ScriptedReplicas([Log(batches, end=10) for batches in logs], settings)
-        refusal = await check_source(client, Recopy(TopicPartition("t", 0), broker), Meter())
+        refusal = await refusal_of(client, broker)
         assert refusal is None if words is None else words in refusal
 
 
 async def test_a_source_that_cannot_be_read_replaces_no_replica() -> None:
     client = ScriptedReplicas([Log(ten(), error=ErrorCode.KAFKA_STORAGE_ERROR), Log(ten())], PLAIN)
-    assert "broker 1 cannot be read" in await check_source(client, Recopy(TopicPartition("t", 0), 2), Meter())
+    assert "broker 1 cannot be read" in await refusal_of(client, 2)
+
+
+@pytest.mark.parametrize(
+    ("settings", "age_s", "is_refused"),
+    [
+        (PLAIN, 0, True),
+        (DAY | BOTH, 0, True),
+        (DAY, 1e5, False),
+        (PLAIN | {"retention.bytes": "300"}, 0, True),
+        (PLAIN | {"retention.bytes": "200"}, 0, False),
+    ],
+)
+async def test_a_source_may_begin_later_only_by_retention(settings, age_s: float, is_refused: bool) -> None:
+    client = ScriptedReplicas([Log(ten(age_s=age_s)), Log(ten(age_s=age_s)[2:], start=4)], settings)
+    assert ("lacks the offsets before 4" in (await refusal_of(client, 1) or "")) == is_refused
+
+
+async def test_no_replica_that_is_named_as_wrong_is_a_source() -> None:
+    client = ScriptedReplicas([Log(ten())] * 3, PLAIN)
+    assert await choose_source(client, Recopy(TopicPartition("t", 0), 1), [1, 2], Meter()) == 3
+    assert "is named as wrong" in await refusal_of(client, 2, 1)
 
 
 async def test_a_follower_may_delete_records_a_moment_after_its_leader() -> None:

@@ -20,15 +20,18 @@ _NO_DIRECTORY: Final = "corral:recopy"
 """A broker that skips the tagged field finds no log directory with this name, and so changes nothing."""
 
 
-async def recopy_replica(client: KafkaClient, topic: str, partition: int, broker_id: int) -> None:
+async def recopy_replica(client: KafkaClient, topic: str, partition: int, broker_id: int, source: int = -1) -> None:
     """Take a replica out of the ISR, set its log aside, and begin a new copy. It needs Alter on the cluster.
 
     A leader hands the partition to another replica in sync first. The call returns when the copy has begun; the
     replica joins the ISR again when it is complete. Raises UnsupportedError for Apache's brokers and older versions,
     and BrokerError for the only replica in sync, a partition without a leader, or a disk without the space.
+
+    With a ``source``, a leader hands over to that broker, and a follower refuses if another broker leads.
     """
     wanted = AlterReplicaLogDirTopic(name=topic, partitions=[partition])
-    request = AlterReplicaLogDirsRequest(dirs=[AlterReplicaLogDir(path=_NO_DIRECTORY, topics=[wanted], recopies=True)])
+    directory = AlterReplicaLogDir(path=_NO_DIRECTORY, topics=[wanted], recopies=True, recopy_source=source)
+    request = AlterReplicaLogDirsRequest(dirs=[directory])
     subject = f"cannot copy {topic}-{partition} on broker {broker_id} again"
 
     async def attempt() -> None:

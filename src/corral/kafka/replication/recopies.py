@@ -217,13 +217,14 @@ class Recopies:
 
     # Operators
 
-    async def request(self, partition: Partition) -> None:
+    async def request(self, partition: Partition, wanted_source: int) -> None:
         """Have a replica copied again. A leader hands over first. Raises RecopyRefusedError.
 
-        It returns when the old log is set aside, or when that waits for the leader.
+        It returns when the old log is set aside, or when that waits for the leader. ``wanted_source`` is the broker
+        that the operator has checked; -1 for any.
         """
         partition_log, manifest = partition.log, partition.log.manifest
-        source = self._source(partition)
+        source = self._source(partition, wanted_source)
         summary = await self._summaries.ask(source, partition)
         if summary is None:
             raise RecopyRefusedError(ErrorCode.LEADER_NOT_AVAILABLE, f"broker {source} does not respond for it")
@@ -251,15 +252,17 @@ class Recopies:
                 while partition_log.truncations == count and manifest.content.needs_recopy:
                     await asyncio.sleep(backoff.next())
 
-    def _source(self, partition: Partition) -> int:
-        if not partition.is_leader:
-            if partition.leader < 0:
-                raise RecopyRefusedError(ErrorCode.POLICY_VIOLATION, "the partition has no leader to copy from")
-            return partition.leader
-        for broker in partition.replicas:
-            if broker != self._broker_id and broker in partition.isr:
-                return broker
-        raise RecopyRefusedError(ErrorCode.POLICY_VIOLATION, "it is the only replica that is in sync")
+    def _source(self, partition: Partition, wanted: int) -> int:
+        if partition.leader < 0:
+            raise RecopyRefusedError(ErrorCode.POLICY_VIOLATION, "the partition has no leader to copy from")
+        others = [broker for broker in partition.replicas if broker != self._broker_id and broker in partition.isr]
+        sources = others if partition.is_leader else [partition.leader]
+        if not sources:
+            raise RecopyRefusedError(ErrorCode.POLICY_VIOLATION, "it is the only replica that is in sync")
+        if wanted >= 0 and wanted not in sources:
+            reason = f"broker {wanted}, which was checked as its source, is not going to lead. Try again"
+            raise RecopyRefusedError(ErrorCode.POLICY_VIOLATION, reason)
+        return wanted if wanted >= 0 else sources[0]
 
 
 def _why_recopy(partition_log: PartitionLog, leader: LogSummary) -> str | None:

@@ -66,7 +66,17 @@ class Batch(NamedTuple):
     @property
     def is_empty(self) -> bool:
         """Whether compaction has left only the header."""
-        return self.magic >= 2 and not any(self.body[36:40])
+        return not self.record_count
+
+    @property
+    def size(self) -> int:
+        """Its bytes in the log."""
+        return (_BODY_START if self.magic >= 2 else _LEGACY_BODY_START) + len(self.body)
+
+    @property
+    def record_count(self) -> int:
+        """A compressed message of Kafka before 0.11 counts as one."""
+        return int.from_bytes(self.body[36:40]) if self.magic >= 2 else 1
 
     @property
     def max_timestamp(self) -> int:

@@ -256,6 +256,10 @@ async def verify_ensemble(settings: Settings, meter: Meter) -> EnsembleResult:
                 continue
         if not left_out and len(servers) < size:
             left_out = [f"only {len(servers)} of the {size} members were found: name all with --zookeeper"]
+        if configuration[0] == _DENIED:
+            left_out.append(f"there may be further members: this user may not read {_CONFIG}")
+        elif configuration[0] == _ABSENT and len(addresses) == 1:
+            left_out.append(f"there may be further members: without {_CONFIG}, name all with --zookeeper")
         if left_out and result.verdict is not Verdict.DIFFERS:
             return result._replace(
                 verdict=Verdict.NOT_COMPARED, reason="; ".join(filter(None, [*left_out, result.reason]))

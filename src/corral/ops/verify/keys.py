@@ -7,10 +7,13 @@ import heapq
 import os
 import tempfile
 from array import array
+from contextlib import closing, contextmanager
 from typing import IO, TYPE_CHECKING, Final, NamedTuple
 
+from corral.ops.verify.results import NotComparableError
+
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator, Sequence
 
     from corral.ops.verify.batches import Record
 
@@ -33,9 +36,10 @@ class Suspect(NamedTuple):
 class KeyLog:
     """The hash of each record's key, its offset, and the replicas that have the record. Methods raise OSError."""
 
-    def __init__(self, replicas: int) -> None:
-        self._replicas = replicas
-        self.everyone = (1 << replicas) - 1
+    def __init__(self, starts: Sequence[int]) -> None:
+        """``starts`` has for each replica the offset below which retention may have taken its records."""
+        self._starts = starts
+        self.everyone = (1 << len(starts)) - 1
         """The bit mask of all replicas."""
         self._buckets = [array("q") for _ in range(_BUCKETS)]
         self._count = 0
@@ -78,12 +82,13 @@ class KeyLog:
             yield array("q", os.pread(self._file.fileno(), end - start, start))
         yield self._buckets[bucket]
 
-    async def suspects(self, limit: int) -> list[Suspect]:
+    async def suspects(self, limit: int, is_wanted: Callable[[Suspect], bool] | None = None) -> list[Suspect]:
         """The keys whose last values differ, at most ``limit``, by their first offset."""
         found: list[Suspect] = []
         for bucket in range(_BUCKETS):
             if self._spills or self._buckets[bucket]:
-                found = heapq.nsmallest(limit, [*found, *self._suspects_of(bucket)], key=lambda each: each.first_offset)
+                more = filter(is_wanted, self._suspects_of(bucket))
+                found = heapq.nsmallest(limit, [*found, *more], key=lambda each: each.first_offset)
                 await asyncio.sleep(0)
         return found
 
@@ -93,16 +98,28 @@ class KeyLog:
             last.update(zip(chunk[::_WORDS], chunk[2::_WORDS], strict=True))
         # A key is settled if all replicas have its last record.
         values: dict[int, list[int | None]] = {
-            hashed: [None] * self._replicas for hashed, flags in last.items() if flags >> 1 != self.everyone
+            hashed: [None] * len(self._starts) for hashed, flags in last.items() if flags >> 1 != self.everyone
         }
         for chunk in self._chunks(bucket) if values else ():
             for hashed, offset, flags in zip(chunk[::_WORDS], chunk[1::_WORDS], chunk[2::_WORDS], strict=True):
                 if (offsets := values.get(hashed)) is not None:
-                    for replica in range(self._replicas):
-                        if flags >> 1 + replica & 1:
+                    for replica, start in enumerate(self._starts):
+                        if flags >> 1 + replica & 1 or offset < start:
                             offsets[replica] = None if flags & _TOMBSTONE else offset
-        return [
-            Suspect(min(each for each in offsets if each is not None), tuple(offsets))
-            for offsets in values.values()
-            if len(set(offsets)) > 1
-        ]
+        for offsets in values.values():
+            # A value that has expired on a replica agrees with anything.
+            expired = [each is not None and each < start for each, start in zip(offsets, self._starts, strict=True)]
+            if len({each for each, is_gone in zip(offsets, expired, strict=True) if not is_gone}) > 1:
+                kept = tuple(None if is_gone else each for each, is_gone in zip(offsets, expired, strict=True))
+                yield Suspect(min(each for each in kept if each is not None), kept)
+
+
+@contextmanager
+def key_log(starts: Sequence[int]) -> Iterator[KeyLog]:
+    """Open a :class:`KeyLog`. Raises NotComparableError if its file cannot be written."""
+    try:
+        with closing(KeyLog(starts)) as keys:
+            yield keys
+    except OSError as error:
+        reason = f"cannot keep the keys in {tempfile.gettempdir()}: {error.strerror}; see TMPDIR"
+        raise NotComparableError(reason) from error

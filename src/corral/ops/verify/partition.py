@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import tempfile
 import time
 from collections import Counter
-from contextlib import closing
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.admin.configs import ConfigResource, ConfigType, describe_configs
 from corral.kafka.protocol.primitives import ProtocolError
 from corral.ops.verify.batches import decode_records
-from corral.ops.verify.keys import KeyLog
+from corral.ops.verify.keys import key_log
 from corral.ops.verify.lockstep import Comparison, all_of, windows
 from corral.ops.verify.replica import LATEST_TIERED
 from corral.ops.verify.results import DifferenceError, MovedError, NotComparableError, UnreadableError, name_brokers
@@ -32,7 +30,6 @@ POLICY_KEYS: Final = ("cleanup.policy", "retention.ms", "retention.bytes", "remo
 _CLOCK_SKEW_MS: Final = 60_000
 """The clock of a broker may be ahead of this machine's by this much."""
 _SUSPECTS_MAX: Final = 100
-_BATCH_PREFIX_BYTES: Final = 21
 _NO_SETTINGS: Final = (
     "the replicas do not have the same offsets, and the topic's settings cannot be read (DESCRIBE_CONFIGS)"
 )
@@ -56,6 +53,10 @@ class Policy(NamedTuple):
         is_tiered = values.get("remote.storage.enable", "").lower() == "true"
         return cls("compact" in policy, "delete" in policy, next(retention), next(retention), is_tiered)
 
+    def has_expired(self, timestamp: int) -> bool:
+        """Whether ``retention.ms`` may have deleted a record with this timestamp."""
+        return self.deletes and 0 <= self.retention_ms <= time.time() * 1000 + _CLOCK_SKEW_MS - timestamp
+
 
 class _NeedsKeysError(Exception):
     """The replicas are compacted differently, so their keys must be followed from the start."""
@@ -76,6 +77,9 @@ class PartitionAttempt:
         self._newest_ms: dict[int, int] = {}
         """The largest timestamp of each range that not all replicas have, by its end."""
         self._sizes: Counter[int] = Counter()
+        self._record_bytes_max = 0.0
+        """The largest size of a record, as the average of its batch."""
+        self._has_head_gaps = False
 
     async def run(self) -> range:
         """The offsets that are equal. Raises the errors of :mod:`~corral.ops.verify.results`."""
@@ -98,9 +102,11 @@ class PartitionAttempt:
             sorted({each for each in (*firsts.values(), common_stable, common) if each <= common})
         ):
             present = [each for each in replicas if firsts[each.broker] <= low]
-            await self._compare(present, range(low, high), committed=high <= common_stable, is_head=True)
+            await self._compare(
+                present, range(low, high), committed=high <= common_stable, is_head=True, on_gap=self._note_head_gap
+            )
         late = await self._unexplained_starts(start) if common > start else {}
-        self._check_starts(start, {broker: None for broker, size in late.items() if size is None})
+        self._check_starts(range(start, end), {broker: None for broker, size in late.items() if size is None})
         # A transaction that began before a replica's first offset is open from there on.
         early = {broker for broker, offset in stuck.items() if common and offset <= common}
         if early and stable > common:
@@ -110,9 +116,15 @@ class PartitionAttempt:
         stuck = {broker: offset for broker, offset in stuck.items() if broker not in early}
         settled = range(common, max(common, common_stable))
         try:
+            if self._has_head_gaps and common <= common_stable:
+                self._demand_keys()
             await self._compare(replicas, settled, committed=True, on_gap=self._demand_keys)
         except _NeedsKeysError:
-            await self._compare_keys(settled, is_stuck=bool(stuck))
+            # A replica that begins earlier may have kept a value there, and have missed its tombstone.
+            starts = [firsts[each.broker] for each in replicas]
+            # The sizes are measured again.
+            self._sizes.clear()
+            await self._compare_keys(range(start, settled.stop), starts, is_stuck=bool(stuck))
         if stuck:
             others = name_brokers(each.broker for each in replicas if each.broker not in stuck)
             reason = f"a transaction is open on {name_brokers(stuck)}, and has ended on {others}"
@@ -124,7 +136,7 @@ class PartitionAttempt:
             committed=False,
             on_gap=lambda: self._may_have_gaps() and any(each.bounds.stable > settled.stop for each in replicas),
         )
-        self._check_starts(start, late)
+        self._check_starts(range(start, end), late)
         return range(start, end)
 
     async def _choose_ends(self) -> tuple[int, int]:
@@ -151,6 +163,10 @@ class PartitionAttempt:
         if self._policy is None:
             raise NotComparableError(_NO_SETTINGS)
         return self._policy.compacts
+
+    def _note_head_gap(self) -> bool:
+        self._has_head_gaps = True
+        return self._may_have_gaps()
 
     def _demand_keys(self) -> bool:
         if self._may_have_gaps():
@@ -181,7 +197,9 @@ class PartitionAttempt:
                 times = [batch.max_timestamp for batches in window for batch in batches]
                 self._newest_ms[offsets.stop] = max([self._newest_ms.get(offsets.stop, -1), *times])
             for broker, batches in zip(brokers, window, strict=True) if is_measured else ():
-                self._sizes[broker] += sum(_BATCH_PREFIX_BYTES + len(batch.body) for batch in batches)
+                self._sizes[broker] += sum(batch.size for batch in batches)
+                sizes = (each.size / (each.record_count or 1) for each in batches)
+                self._record_bytes_max = max([self._record_bytes_max, *sizes])
 
     # Logs that begin at different offsets
 
@@ -202,43 +220,47 @@ class PartitionAttempt:
             configs, _ = (await describe_configs(self._client, [resource], POLICY_KEYS, asked=broker)).split()
             policy = Policy.of(configs[resource]) if configs else self._policy
             newest_ms = max((ms for end, ms in self._newest_ms.items() if stored_end < end <= first), default=-1)
-            has_expired = 0 <= policy.retention_ms <= time.time() * 1000 + _CLOCK_SKEW_MS - newest_ms
-            # Compaction shrinks a log after retention has measured it.
-            if policy.deletes and (has_expired or (policy.compacts and policy.retention_bytes >= 0)):
+            if policy.has_expired(newest_ms):
                 continue
             late[broker] = policy.retention_bytes if policy.deletes and policy.retention_bytes >= 0 else None
         return late
 
-    def _check_starts(self, start: int, late: Mapping[int, int | None]) -> None:
+    def _check_starts(self, offsets: range, late: Mapping[int, int | None]) -> None:
+        compacts = self._policy is not None and self._policy.compacts
+
+        def largest_size(broker: int) -> float:
+            # Compaction shrinks a log after retention has measured it.
+            uncompacted = (offsets.stop - self._starts[broker]) * self._record_bytes_max
+            return max(self._sizes[broker], uncompacted if compacts else 0)
+
         lacking = {
-            broker: self._starts[broker] for broker, size in late.items() if size is None or self._sizes[broker] < size
+            broker: self._starts[broker] for broker, size in late.items() if size is None or largest_size(broker) < size
         }
         if lacking:
             first = min(lacking.values())
             brokers = name_brokers(broker for broker, offset in lacking.items() if offset == first)
             have = name_brokers(broker for broker, offset in self._starts.items() if offset < first)
             reason = f"the records before offset {first} are missing on {brokers}, and are on {have}"
-            raise DifferenceError(start, f"{reason}; retention does not explain that")
+            if compacts and None not in late.values():
+                raise NotComparableError(
+                    f"{reason}; retention.bytes explains that only if compaction has removed far larger records"
+                )
+            raise DifferenceError(offsets.start, f"{reason}; retention does not explain that")
 
     # Logs that are compacted differently
 
-    async def _compare_keys(self, offsets: range, *, is_stuck: bool) -> None:
+    async def _compare_keys(self, offsets: range, starts: Sequence[int], *, is_stuck: bool) -> None:
         replicas = self._replicas
-        try:
-            with closing(KeyLog(len(replicas))) as keys:
-                await self._compare(replicas, offsets, committed=True, on_records=keys.add)
-                if is_stuck:
-                    return
-                # A cleaner may have removed a record for one that came after the chosen end. Such keys are left out.
-                later = range(offsets.stop, max(each.bounds.stable for each in replicas))
-                await self._compare(
-                    replicas, later, committed=True, on_records=lambda records, _: keys.add(records, keys.everyone)
-                )
-                suspects = await keys.suspects(_SUSPECTS_MAX)
-        except OSError as error:
-            raise NotComparableError(
-                f"cannot keep the keys in {tempfile.gettempdir()}: {error.strerror}; see TMPDIR"
-            ) from error
+        with key_log(starts) as keys:
+            await self._compare(replicas, offsets, committed=True, on_records=keys.add)
+            if is_stuck:
+                return
+            # A cleaner may have removed a record for one that came after the chosen end. Such keys are left out.
+            later = range(offsets.stop, max(each.bounds.stable for each in replicas))
+            await self._compare(
+                replicas, later, committed=True, on_records=lambda records, _: keys.add(records, keys.everyone)
+            )
+            suspects = await keys.suspects(_SUSPECTS_MAX)
         for suspect in suspects:
             await self._confirm(suspect)
         if len(suspects) == _SUSPECTS_MAX:

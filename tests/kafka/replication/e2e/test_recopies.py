@@ -29,6 +29,8 @@ from corral.kafka.replication.incomplete_leaders import IncompleteLeaders
 from corral.kafka.server.handlers import log_offsets
 from corral.kafka.server.handlers.log_dirs import LogDirHandlers
 from corral.ops.cluster import inspection
+from corral.ops.verify.meter import Meter
+from corral.ops.verify.repair import Recopy, recopy_unequal
 from corral.simulation.kafka.stored import read_batches, segments
 from tests.support.kafka.broker_cluster import broker_cluster
 from tests.support.waiting import until
@@ -419,10 +421,23 @@ async def test_an_operator_has_a_replica_copied_again(tmp_path, broker_id):
         assert not topic.replica(broker_id).is_leader
 
 
+async def test_two_wrong_replicas_copy_the_third(tmp_path):
+    async with topic_of(tmp_path) as topic, topic.client() as client:
+        whole, wanted = topic.records(2), [Recopy(TopicPartition("t", 0), broker_id) for broker_id in (1, 3)]
+        results = [{"topic": "t", "partition": 0, "verdict": "differs"}]
+        outcomes = await recopy_unequal(client.properties, wanted, results, Meter())
+        assert [(each["broker"], each["error"]) for each in outcomes] == [(1, None), (3, None)]
+        await topic.is_whole()
+        assert topic.leader is topic.replica(2)
+        assert [(topic.records(each), topic.recopies(each)) for each in (1, 3)] == [(whole, 1)] * 2
+
+
 async def test_a_recopy_is_refused_with_its_reason(tmp_path, monkeypatch):
     async with topic_of(tmp_path, replicas=(3, 1)) as topic, topic.client() as client:
         with pytest.raises(BrokerError, match="t-0 on broker 2 again: the broker has no such replica"):
             await recopy_replica(client, "t", 0, 2)
+        with pytest.raises(BrokerError, match="broker 2, which was checked as its source, is not going to lead"):
+            await recopy_replica(client, "t", 0, 1, source=2)
         with monkeypatch.context() as patch:
             patch.setattr(LogManager, "spare_bytes", lambda *_: 0)
             with pytest.raises(BrokerError, match="its disk lacks 700 bytes"):
@@ -453,5 +468,5 @@ async def test_status_calls_a_broker_unproven_that_does_not_check_its_logs(tmp_p
     assert (report["condition"], report["unproven_brokers"]) == ("healthy", [2])
 
 
-async def _move_instead(self, topic, index):
+async def _move_instead(self, topic, index, _source):
     return self._move(topic, index, "corral:recopy"), None

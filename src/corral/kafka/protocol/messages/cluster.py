@@ -274,6 +274,8 @@ class AlterReplicaLogDir(Struct):
     topics: list[AlterReplicaLogDirTopic] = array(AlterReplicaLogDirTopic)
     recopies: bool = boolean(tag=PRIVATE_TAG, tagged="2+", ignorable=True)
     """Instead of moving the replicas, Corral copies them again from their leaders."""
+    recopy_source: int = int32(default=-1, tag=PRIVATE_TAG + 1, tagged="2+", ignorable=True)
+    """The broker that has to be that leader; -1 for any."""
 
 
 class AlterReplicaLogDirsRequest(Message, key=34, versions="0-2", flexible="2+"):

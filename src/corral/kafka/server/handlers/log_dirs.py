@@ -99,18 +99,18 @@ class LogDirHandlers:
                 result = results.setdefault(topic.name, AlterReplicaLogDirTopicResult(topic_name=topic.name))
                 for index in topic.partitions:
                     if wanted.recopies:
-                        code, result.recopy_message = await self._recopy(topic.name, index)
+                        code, result.recopy_message = await self._recopy(topic.name, index, wanted.recopy_source)
                     else:
                         code = self._move(topic.name, index, wanted.path)
                     result.partitions.append(PartitionError(partition_index=index, error_code=code))
         request.reply(AlterReplicaLogDirsResponse(results=list(results.values())))
 
-    async def _recopy(self, topic: str, index: int) -> tuple[int, str]:
+    async def _recopy(self, topic: str, index: int, source: int) -> tuple[int, str]:
         partition = self.replicas.find(topic, index)
         if partition is None:
             return ErrorCode.REPLICA_NOT_AVAILABLE, "the broker has no such replica"
         try:
-            await self.recopies.request(partition)
+            await self.recopies.request(partition, source)
         except RecopyRefusedError as error:
             return error.code, str(error)
         return ErrorCode.NONE, ""

@@ -42,7 +42,7 @@ async def test_many_segments_go_in_turns_and_only_while_the_topic_is_known(tmp_p
     clock = HandClock()
     manager, log = started(tmp_path, clock, 101)
     log.delete_before(100)
-    log.allow_deletion(100)
+    log.manifest.allow_deletion(100)
     log.manifest.commit()
     manager.advance()
     first = log.first_stored_offset

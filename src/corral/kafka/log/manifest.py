@@ -15,6 +15,7 @@ import zlib
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from corral.kafka.log.config import LONG_MAX
 from corral.kafka.log.producer_state.transaction_index import Digest
 from corral.system.disk.filesystem import remove_if_present, replace_file
 from corral.system.errors import DiskError, is_disk_full
@@ -22,8 +23,11 @@ from corral.system.errors import DiskError, is_disk_full
 if TYPE_CHECKING:
     from collections.abc import Iterable
     from pathlib import Path
+    from random import Random
 
+    from corral.kafka.log.recovery.gaps import Gap
     from corral.kafka.log.segment import Segment
+    from corral.kafka.log.segments import Segments
     from corral.system.disk.filesystem import FileSystem
 
 log = logging.getLogger(__name__)
@@ -81,14 +85,31 @@ class Manifest(NamedTuple):
     """The ``removal_id`` of the leader whose log is being copied; 0 if this log has reached its ``removed_end``."""
     needs_recopy: bool = False
     """Whether the log has to be set aside as soon as it follows a leader."""
-    accepted_gap: tuple[int, int] | None = None
-    """This log, or the one that it has copied, has led without records from the first offset on, below the second."""
+    accepted_gaps: tuple[Gap, ...] = ()
+    """The gaps with which this log has led, or the one that it has copied."""
 
     def without_segments(self) -> Manifest:
         """What still holds after unknown changes of the files."""
         start = self.start_offset if self.has_lost_head else UNKNOWN_START
         kept = Manifest(start, self.has_lost_head, removed_end=self.removed_end, needs_recopy=self.needs_recopy)
-        return kept._replace(accepted_gap=self.accepted_gap)
+        return kept._replace(accepted_gaps=self.accepted_gaps)
+
+    def as_leader(self, end_offset: int) -> Manifest:
+        """What a leader has is the partition's content from now on."""
+        # Other records get the offsets after the end. Every follower would seem to have missed a removal there.
+        return self._replace(needs_recopy=False, source_id=0, removed_end=min(self.removed_end, end_offset))
+
+    def with_gaps_before(self, offset: int) -> Manifest:
+        """Forget the gaps that a truncation has removed."""
+        return self._replace(accepted_gaps=tuple(gap for gap in self.accepted_gaps if gap[0] < offset))
+
+    def with_removal(self, removed_end: int, rng: Random) -> Manifest:
+        """Note that further tombstones or markers below an offset are missing."""
+        return self._replace(removed_end=max(self.removed_end, removed_end), removal_id=rng.randrange(1, LONG_MAX))
+
+    def with_rewrite(self, new: Segment, end_offset: int) -> Manifest:
+        """Allow a compacted segment to replace those up to an offset."""
+        return self._replace(rewritten=(Entry.of(new), end_offset))
 
     def with_closed(self, segments: Iterable[Segment], end: int) -> Manifest:
         """Add the segments before the one that begins at ``end``."""
@@ -138,7 +159,7 @@ class Manifest(NamedTuple):
         fields["segments"] = tuple(_entry(*each) for each in fields["segments"])
         fields["active"] = active and _entry(*active)
         fields["rewritten"] = rewritten and (_entry(*rewritten[0]), rewritten[1])
-        fields["accepted_gap"] = tuple(gap) if (gap := fields.get("accepted_gap")) else None
+        fields["accepted_gaps"] = tuple(map(tuple, fields["accepted_gaps"]))
         return cls(**fields)
 
 
@@ -201,6 +222,33 @@ class ManifestFile:
         if content != self.content:
             self._state = self._state[0] + 1, content
             self._needed = self._state[0]
+
+    def allow_deletion(self, offset: int) -> None:
+        """Allow the deletion of the segments before an offset."""
+        self.allow(self.content.beginning_at(offset))
+
+    def allow_restart(self, offset: int) -> None:
+        """Allow an empty log that begins at an offset."""
+        self.allow(self.content.ending_at(0).beginning_at(offset))
+
+    def allow_replacement(self, new: Segment, end_offset: int, removed_end: int, rng: Random) -> None:
+        """Allow a compacted segment that lacks tombstones or markers below ``removed_end``."""
+        content = self.content.with_rewrite(new, end_offset)
+        self.allow(content.with_removal(removed_end, rng) if removed_end else content)
+
+    def list_closed(self, segments: Segments, synced_end: int) -> None:
+        """Add the segments that are synced with their indexes."""
+        content = self.content
+        end = segments.from_offset(synced_end)[0].base_offset
+        if end > content.closed_end:
+            self.update(content.with_closed(segments.from_offset(content.closed_end), end))
+
+    def save_at_close(self, segments: Segments) -> None:
+        """List all segments. They are synced, and nothing else uses the log. Raises DiskError."""
+        active = segments.active
+        self.list_closed(segments, active.base_offset)
+        self.update(self.content._replace(active=Entry.of(active) if active.size else None))
+        self.save_if_space()
 
     def save(self) -> None:
         """Write the file if it has changed. Raises DiskError."""

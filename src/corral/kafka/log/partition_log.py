@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.log.append.follower_append import append_replicated
@@ -14,15 +15,13 @@ from corral.kafka.log.context import LogContext
 from corral.kafka.log.errors import AppendError, OffsetOutOfRangeError
 from corral.kafka.log.files import LOG, PRODUCER_SNAPSHOT, file_name
 from corral.kafka.log.flushing import Flush, SyncState
-from corral.kafka.log.manifest import Entry, Manifest
+from corral.kafka.log.losses import accept_gaps, accept_lost_head, forget_cut_gap
 from corral.kafka.log.native import native_append as _append
 from corral.kafka.log.producer_state import snapshot as producer_snapshot
 from corral.kafka.log.producer_state import transaction_index
 from corral.kafka.log.producer_state.producers import Marker, Producers
 from corral.kafka.log.producer_state.replay import find_snapshots, from_offset, load_producers, remove_snapshots_after
 from corral.kafka.log.recovery import checked_times
-from corral.kafka.log.recovery.damaged_batches import set_damage_aside
-from corral.kafka.log.recovery.gaps import KnownDamage
 from corral.kafka.log.recovery.loading import LastStop, LoadedLog, load
 from corral.kafka.log.results import NOTHING, Appended, Origin, Slice
 from corral.kafka.log.segment import UNCHECKED, CheckedTimes, Segment
@@ -303,39 +302,12 @@ class PartitionLog:
         """Note that a leader epoch begins at the end of the log. Raises StorageError."""
         try:
             self.leader_epochs.assign(epoch, self.end_offset)
-            # What a leader has is the partition's content from now on.
-            content = self.manifest.content
-            # Other records get the offsets after the end. Every follower would seem to have missed a removal there.
-            removed_end = min(content.removed_end, self.end_offset)
-            self.manifest.update(content._replace(needs_recopy=False, source_id=0, removed_end=removed_end))
+            self.manifest.update(self.manifest.content.as_leader(self.end_offset))
             if self.gap_offset is not None:
-                log.error("%s leads without some records from offset %d on", self.directory, self.gap_offset)
-                segments = self._segments.from_offset(self.gap_offset)
-                first, after = self.accepted_gap or (LONG_MAX, 0)
-                after = max(after, KnownDamage.read(self.directory).gap_end)
-                gap = min(first, self.gap_offset), min(after, self.end_offset)
-                self.manifest.allow(self.manifest.content._replace(accepted_gap=gap))
-                self.allow_cut(self.gap_offset)
-                self.manifest.commit()
-                kept = set_damage_aside(segments, self._config.index_interval_bytes, self.filesystem)
-                self._context.set_aside.found(kept, has_cut=bool(kept))
-                self.truncations += bool(kept)
                 self._has_changed = True
-                self._forget_gap(self.end_offset)
+                accept_gaps(self, self._segments)
         except (StorageError, OSError) as error:
             raise self.disk_failed(error) from error
-
-    @property
-    def accepted_gap(self) -> tuple[int, int] | None:
-        """The first offset that a leader has gone on without, and a bound on the others. A replica may have them."""
-        gap = self.manifest.content.accepted_gap
-        if gap is None or gap[1] <= self.start_offset or gap[0] > self.end_offset:
-            return None
-        return max(gap[0], self.start_offset), gap[1]
-
-    def _forget_gap(self, accepted_end: int) -> None:
-        KnownDamage(accepted_end=accepted_end).save(self.directory, self.filesystem)
-        self.gap_offset = None
 
     def flush_if_due(self) -> None:
         """Sync the log, in a thread if there is one, when an acknowledgement waits for it. Raises StorageError."""
@@ -413,7 +385,7 @@ class PartitionLog:
     def _allow_new_base(self, offset: int) -> None:
         """The empty active segment is about to be replaced by one that begins at another offset."""
         if len(self._segments) == 1:
-            self.allow_deletion(offset)
+            self.manifest.allow_deletion(offset)
         else:
             self.allow_cut(self._segments.active.base_offset - 1)
         self.manifest.commit()
@@ -450,14 +422,7 @@ class PartitionLog:
         if flush.truncations == self.truncations:
             self.synced.end(flush)
             self.leader_epochs.synced_end = max(self.leader_epochs.synced_end, flush.offset)
-            self._list_closed(self.synced.recovery_start)
-
-    def _list_closed(self, synced_end: int) -> None:
-        """Add the segments to the manifest that are synced with their indexes."""
-        content = self.manifest.content
-        end = self._segments.from_offset(synced_end)[0].base_offset
-        if end > content.closed_end:
-            self.manifest.update(content.with_closed(self._segments.from_offset(content.closed_end), end))
+            self.manifest.list_closed(self._segments, self.synced.recovery_start)
 
     def flush(self) -> None:
         """Return when everything is on the disk. Raises StorageError: then the disk must not be used any more."""
@@ -572,28 +537,15 @@ class PartitionLog:
             log.info("%s: deleting offsets %d to %d: %s", self.directory, self.start_offset, offset - 1, reason)
             self.start_offset = offset
             if self.lost_head_end and offset >= self.lost_head_end:
-                self.accept_lost_head()
+                accept_lost_head(self)
             try:
                 self.leader_epochs.delete_before(offset)
             except StorageError as error:
                 raise self.disk_failed(error) from error
 
-    def accept_lost_head(self) -> None:
-        """The partition has no records before this log's first file any more."""
-        self.manifest.update(self.manifest.content.beginning_at(self.lost_head_end)._replace(has_lost_head=False))
-        self.lost_head_end = 0
-
-    def allow_deletion(self, offset: int) -> None:
-        """Prepare the manifest for the deletion of the segments before an offset. A thread can then commit it."""
-        self.manifest.allow(self.manifest.content.beginning_at(offset))
-
     def allow_cut(self, offset: int) -> None:
         """Prepare the manifest for a truncation at an offset. A thread can then commit it."""
         self.manifest.allow(self.manifest.content.ending_at(self._segments.from_offset(offset)[0].base_offset))
-
-    def allow_restart(self, offset: int) -> None:
-        """Prepare the manifest for an empty log that begins at an offset. A thread can then commit it."""
-        self.manifest.allow(self.manifest.content.ending_at(0).beginning_at(offset))
 
     def truncate_to(
         self, offset: int, reason: str = "the leader's log differs from here on", producers: Producers | None = None
@@ -611,15 +563,9 @@ class PartitionLog:
                 self._restart_at(min(offset, self.start_offset) if self.lost_head_end else offset, reason)
             else:
                 self._truncate_to(offset, reason, producers)
-            self._forget_cut_gap()
+            forget_cut_gap(self)
         except (StorageError, OSError) as error:
             raise self.disk_failed(error, "truncate the log") from error
-
-    def _forget_cut_gap(self) -> None:
-        if self.gap_offset is not None and (self.end_offset <= self.gap_offset or not self.size):
-            # Otherwise a power failure could bring the later segments back, without the note of the gap.
-            self.filesystem.sync_directory(self.directory)
-            self._forget_gap(min(KnownDamage.read(self.directory).accepted_end, self.end_offset))
 
     def _truncate_to(self, offset: int, reason: str, producers: Producers | None) -> None:
         self.allow_cut(offset)
@@ -653,7 +599,7 @@ class PartitionLog:
         """
         try:
             self._restart_at(offset, reason)
-            self._forget_cut_gap()
+            forget_cut_gap(self)
             if producers is not None:
                 self._producers = producers
                 self._take_producer_snapshot()
@@ -671,7 +617,7 @@ class PartitionLog:
                 offset,
                 reason,
             )
-        self.allow_restart(offset)
+        self.manifest.allow_restart(offset)
         self.manifest.commit()
         created_ms = self._segments.active.created_ms
         self._segments.remove(list(self._segments), self._config.file_delete_delay_ms)
@@ -694,36 +640,24 @@ class PartitionLog:
         self.synced.truncate(offset, self._segments.active.base_offset)
         self.high_watermark = min(self.high_watermark, offset)
         self.leader_epochs.truncate_to(offset)
-        content = self.manifest.content
-        if content.accepted_gap is not None and offset <= content.accepted_gap[0]:
-            self.manifest.update(content._replace(accepted_gap=None))
+        self.manifest.update(self.manifest.content.with_gaps_before(offset))
         self._save_checked_times()
 
     def delete_segments(self, segments: list[Segment]) -> None:
         """Delete the oldest segments, not the active one. The log begins with the first one that is left."""
-        self.allow_deletion(self.segments[len(segments)].base_offset)
+        self.manifest.allow_deletion(self.segments[len(segments)].base_offset)
         self.manifest.commit()
         self._segments.remove(segments, self._config.file_delete_delay_ms)
         self.lost_head_end = 0
         self.start_offset = max(self.start_offset, self._segments.first_offset)
         self.leader_epochs.delete_before(self.start_offset)
 
-    def allow_replacement(self, new: Segment, end_offset: int, removed_end: int) -> None:
-        """Prepare the manifest for a compacted segment that lacks tombstones or markers below ``removed_end``."""
-        content = self.manifest.content._replace(rewritten=(Entry.of(new), end_offset))
-        self.manifest.allow(self.with_removal(content, removed_end) if removed_end else content)
-
-    def with_removal(self, content: Manifest, removed_end: int) -> Manifest:
-        """A manifest that says that further tombstones or markers below an offset are missing."""
-        removal_id = self._context.random.randrange(1, LONG_MAX)
-        return content._replace(removed_end=max(content.removed_end, removed_end), removal_id=removal_id)
-
     def replace_segments(self, old: list[Segment], new: Segment) -> None:
         """Put a compacted segment in the place of others. Raises StorageError, OSError."""
         try:
             self._segments.replace(old, new)
             end = self._segments.from_offset(new.base_offset)[1].base_offset
-            self.manifest.update(self.manifest.content._replace(rewritten=(Entry.of(new), end)).after_rewrite())
+            self.manifest.update(self.manifest.content.with_rewrite(new, end).after_rewrite())
             if any(segment.checked_times is not None for segment in old):
                 self._save_checked_times()
         except (StorageError, OSError) as error:
@@ -750,16 +684,9 @@ class PartitionLog:
             # A log may be empty because all records are gone: a power failure must not bring anything back.
             if self.end_offset or self.truncations:
                 flush = self.begin_flush(is_closing=True)
-                flush.then = self._save_last_manifest
+                flush.then = partial(self.manifest.save_at_close, self._segments)
         self.release()
         return flush
-
-    def _save_last_manifest(self) -> None:
-        """Runs when all files are synced, and nothing else uses the log."""
-        active = self._segments.active
-        self._list_closed(active.base_offset)
-        self.manifest.update(self.manifest.content._replace(active=Entry.of(active) if active.size else None))
-        self.manifest.save_if_space()
 
     def move_to(self, directory: Path) -> None:
         """The directory of the log gets another name, on the same disk. Raises StorageError."""

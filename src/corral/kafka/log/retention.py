@@ -99,7 +99,7 @@ def allow_retention(log: PartitionLog, now_ms: int) -> None:
     """Prepare the manifest for all that has expired, so that :func:`retain` need not write it. Raises OSError."""
     first = expired_segments(log, now_ms, 1)
     if first and first[0].end_offset > log.manifest.content.start_offset:
-        log.allow_deletion(expired_segments(log, now_ms)[-1].end_offset)
+        log.manifest.allow_deletion(expired_segments(log, now_ms)[-1].end_offset)
 
 
 def retain(log: PartitionLog, now_ms: int, limit: int | None = None) -> int:

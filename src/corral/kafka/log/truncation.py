@@ -105,7 +105,7 @@ class Truncation:
         if self._keeps_records:
             self._log.allow_cut(self._offset)
         else:
-            self._log.allow_restart(self._offset if self._offset > self._log.end_offset else 0)
+            self._log.manifest.allow_restart(self._offset if self._offset > self._log.end_offset else 0)
 
     def _plan(self) -> None:
         log, offset = self._log, self._offset

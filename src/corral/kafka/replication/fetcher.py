@@ -18,6 +18,7 @@ from corral.kafka.protocol.messages.data import (
 )
 from corral.kafka.replication import fetch_messages
 from corral.kafka.replication.fetch_messages import Limits
+from corral.kafka.replication.log_summaries import lost_ranges
 from corral.system.backoff import Backoff
 from corral.system.errors import StorageError
 from corral.system.native import NATIVE, Shared, shared_with_c
@@ -507,7 +508,7 @@ def _common_end(partition_log: PartitionLog, epoch: int, end_offset: int) -> int
 
 def _lost_by_leader(partition_log: PartitionLog, leader: LogSummary) -> list[range]:
     """The offsets that a follower will not get back: the leader's lost head, its gaps, and a committed end."""
-    lost = [range(leader.lost_head_end), range(leader.gap_offset, leader.gap_end)]
+    lost = lost_ranges(leader)
     if leader.common_epoch_end >= 0:
         end = _common_end(partition_log, leader.common_epoch, leader.common_epoch_end)
         lost.append(range(max(end, leader.first_offset), partition_log.high_watermark))

@@ -11,8 +11,9 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.log.losses import accepted_gaps
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.replication.log_summaries import has_offset
+from corral.kafka.replication.log_summaries import fillable_gap
 from corral.system.backoff import Backoff
 from corral.system.errors import StorageError
 
@@ -48,7 +49,7 @@ class IncompleteLeaders:
         self._stuck.discard(partition)
         if (task := self._tasks.pop(partition, None)) is not None:
             task.cancel()
-        if not (partition.log.lost_head_end or partition.log.accepted_gap):
+        if not (partition.log.lost_head_end or accepted_gaps(partition.log)):
             return
         partition.gives_up_head = False
         if partition.is_leader and len(partition.replicas) == 1:
@@ -82,13 +83,13 @@ class IncompleteLeaders:
 
     async def _find_gap(self, partition: Partition, others: list[int]) -> None:
         backoff = Backoff(_RETRY_FIRST_S, _RETRY_MAX_S)
-        while (gap := partition.log.accepted_gap) is not None:
+        while accepted_gaps(partition.log):
             # A replica outside the ISR may have yet to learn that it skips the same records.
             in_sync = [broker for broker in others if broker in partition.isr and self._metadata.is_alive(broker)]
             found = await self._ask(partition, in_sync)
-            better = next((broker for broker, each in found.items() if has_offset(each, gap[0])), None)
-            if better is not None:
-                await self._hand_over(partition, better, gap[0])
+            offsets = {broker: fillable_gap(partition.log, each) for broker, each in found.items()}
+            if better := [(broker, offset) for broker, offset in offsets.items() if offset is not None]:
+                await self._hand_over(partition, *better[0])
             elif len(found) == len(others):
                 return
             await asyncio.sleep(backoff.next())

@@ -11,6 +11,8 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 from weakref import WeakSet
 
+from corral.kafka.log.losses import accepted_gaps
+from corral.kafka.log.recovery.gaps import merge_gaps
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import (
     ListOffsetsPartition,
@@ -42,14 +44,12 @@ def summarize(partition: Partition, query: LogSummaryQuery) -> LogSummary:
     content = log.manifest.content
     if content.removed_end and not content.removal_id:
         # Another version may have compacted the log since the id was drawn.
-        content = log.with_removal(content, 0)
+        content = content.with_removal(0, log.context.random)
         log.manifest.update(content)
     if partition.followers is not None and query.broker_id in partition.followers:
         partition.followers[query.broker_id].removal_id = content.removal_id
     entries = log.leader_epochs.entries if log.config.is_compacted else []
-    gap = log.accepted_gap or (-1, -1)
-    if log.gap_offset is not None and not 0 <= gap[0] < log.gap_offset:
-        gap = log.gap_offset, log.end_offset
+    gaps = merge_gaps([*accepted_gaps(log), *([] if log.gap_offset is None else [(log.gap_offset, log.end_offset)])])
     common_epoch, common_epoch_end = log.leader_epochs.end_of(query.last_epoch)
     return LogSummary(
         first_offset=max(log.start_offset, _first_batch(log) if query.wants_first_batch else log.first_stored_offset),
@@ -57,8 +57,8 @@ def summarize(partition: Partition, query: LogSummaryQuery) -> LogSummary:
         size=log.size,
         removed_end=content.removed_end,
         removal_id=content.removal_id,
-        gap_offset=gap[0],
-        gap_end=gap[1],
+        gap_offsets=[first for first, _ in gaps],
+        gap_ends=[after for _, after in gaps],
         common_epoch=common_epoch,
         common_epoch_end=common_epoch_end,
         epochs=[epoch for epoch, _ in entries],
@@ -66,9 +66,23 @@ def summarize(partition: Partition, query: LogSummaryQuery) -> LogSummary:
     )
 
 
-def has_offset(summary: LogSummary, offset: int) -> bool:
-    """Whether a log is known to be intact from its start to beyond an offset, once it is in sync."""
-    return summary.size >= 0 and summary.first_offset <= offset and not 0 <= summary.gap_offset <= offset
+def fillable_gap(log: PartitionLog, other: LogSummary) -> int | None:
+    """The first accepted gap of a log that another replica does not have, if that one lacks nothing more before it.
+
+    Of two replicas, at most one is better in this way. So they do not hand a partition back and forth.
+    """
+    gaps, lost = accepted_gaps(log), lost_ranges(other)
+    offset = next((first for first, _ in gaps if not any(first in each for each in lost)), None)
+    if offset is None or other.size < 0 or other.first_offset > offset:
+        return None
+    earlier = (each for each in other.gap_offsets if each <= offset)
+    return offset if all(any(first <= each < after for first, after in gaps) for each in earlier) else None
+
+
+def lost_ranges(summary: LogSummary) -> list[range]:
+    """The offsets at which a log has lost records: its head, and its gaps."""
+    ranges = [range(summary.lost_head_end), *map(range, summary.gap_offsets, summary.gap_ends)]
+    return [each for each in ranges if each]
 
 
 def _first_batch(log: PartitionLog) -> int:

@@ -14,9 +14,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
+from corral.kafka.log.losses import accept_lost_head, accepted_gaps
+from corral.kafka.log.recovery.gaps import merge_gaps
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import LogSummaryQuery
-from corral.kafka.replication.log_summaries import has_offset, summarize
+from corral.kafka.replication.log_summaries import fillable_gap, lost_ranges, summarize
 from corral.system import timeouts
 from corral.system.backoff import Backoff
 from corral.system.errors import StorageError
@@ -27,6 +29,7 @@ if TYPE_CHECKING:
 
     from corral.kafka.log.dirs.manager import LogManager
     from corral.kafka.log.partition_log import PartitionLog
+    from corral.kafka.log.recovery.gaps import Gap
     from corral.kafka.protocol.messages.data import LogSummary
     from corral.kafka.replication.cluster_view import ClusterView
     from corral.kafka.replication.log_summaries import LogSummaries
@@ -90,7 +93,9 @@ class Recopies:
             return False
         if self._passed.get(partition) == now:
             return True
-        is_doubtful = partition_log.lost_head_end or partition_log.accepted_gap or partition_log.gap_offset is not None
+        is_doubtful = (
+            partition_log.lost_head_end or accepted_gaps(partition_log) or partition_log.gap_offset is not None
+        )
         if is_doubtful or partition_log.config.is_compacted or self._broker_id not in partition.isr:
             return False
         self._passed[partition] = now
@@ -110,16 +115,13 @@ class Recopies:
             repairing.add(partition)
         while True:
             leader = await self._summaries.ask(partition.leader, partition)
-            gap = partition_log.accepted_gap if partition_log.gap_offset is None else None
-            if (
-                leader is not None
-                and gap is not None
-                and gap[0] < partition_log.end_offset
-                and has_offset(leader, gap[0])
-            ):
+            gap = (
+                None if leader is None or partition_log.gap_offset is not None else fillable_gap(partition_log, leader)
+            )
+            if gap is not None and gap < partition_log.end_offset:
                 if await self._has_withdrawn(partition):
                     # The fetcher sets the log aside from there.
-                    partition_log.gap_offset = gap[0]
+                    partition_log.gap_offset = gap
                     partition.recopies += 1
                     continue
             elif leader is not None:
@@ -199,15 +201,15 @@ class Recopies:
             )
             partition.gives_up_head = True
             if not leader.lost_head_end:
-                partition_log.accept_lost_head()
+                accept_lost_head(partition_log)
         content = manifest.content._replace(source_id=0)
         if not partition_log.end_offset:
             content = content._replace(needs_recopy=False, removed_end=0, removal_id=0)
         if partition_log.end_offset < leader.removed_end:
             content = content._replace(source_id=leader.removal_id)
             if content.removed_end < leader.removed_end or content.source_id != manifest.content.source_id:
-                content = partition_log.with_removal(content, leader.removed_end)
-        manifest.allow(content._replace(accepted_gap=_inherited_gap(partition_log, leader)))
+                content = content.with_removal(leader.removed_end, partition_log.context.random)
+        manifest.allow(content._replace(accepted_gaps=_inherited_gaps(partition_log, leader)))
         partition.source_epochs = list(zip(leader.epochs, leader.epoch_start_offsets, strict=True))
         with suppress(StorageError):
             partition.adopt_epochs()
@@ -232,9 +234,12 @@ class Recopies:
             reason = f"broker {source} lacks the records before offset {summary.lost_head_end}, which this replica has"
             raise RecopyRefusedError(ErrorCode.POLICY_VIOLATION, reason)
         own = summarize(partition, LogSummaryQuery(broker_id=self._broker_id))
-        if 0 <= summary.gap_offset < partition_log.end_offset and has_offset(own, summary.gap_offset):
-            reason = f"broker {source} lacks records from offset {summary.gap_offset} on, which this replica has"
-            raise RecopyRefusedError(ErrorCode.POLICY_VIOLATION, reason)
+        for offset in summary.gap_offsets:
+            if own.first_offset <= offset < partition_log.end_offset and not any(
+                offset in each for each in lost_ranges(own)
+            ):
+                reason = f"broker {source} lacks records from offset {offset} on, which this replica has"
+                raise RecopyRefusedError(ErrorCode.POLICY_VIOLATION, reason)
         if lacking := self._lacking_bytes(partition, summary.size, partition_log.size):
             raise RecopyRefusedError(ErrorCode.POLICY_VIOLATION, f"its disk lacks {lacking} bytes for the copy")
         count = partition_log.truncations
@@ -280,14 +285,11 @@ def _why_recopy(partition_log: PartitionLog, leader: LogSummary) -> str | None:
     return None
 
 
-def _inherited_gap(partition_log: PartitionLog, leader: LogSummary) -> tuple[int, int] | None:
-    """The accepted gap of a follower's log once it has fetched the rest: it skips what the leader lacks."""
-    end, own = partition_log.end_offset, partition_log.accepted_gap
-    gaps = [own] if own is not None and own[0] < end else []
-    for first, after in ((0, leader.lost_head_end), (leader.gap_offset, leader.gap_end)):
-        if end < after:
-            gaps.append((max(first, end), after))
-    return (min(first for first, _ in gaps), max(after for _, after in gaps)) if gaps else None
+def _inherited_gaps(partition_log: PartitionLog, leader: LogSummary) -> tuple[Gap, ...]:
+    """The accepted gaps of a follower's log once it has fetched the rest: it skips what the leader lacks."""
+    end = partition_log.end_offset
+    own = [gap for gap in accepted_gaps(partition_log) if gap[0] < end]
+    return merge_gaps([*own, *((max(each.start, end), each.stop) for each in lost_ranges(leader) if end < each.stop)])
 
 
 def _bytes_after_gap(partition_log: PartitionLog) -> int:

@@ -5,10 +5,12 @@ It takes from a broker only what a Fetch response has: batches, offsets, and the
 
 from __future__ import annotations
 
+import math
 import os
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.log.errors import OffsetOutOfRangeError
+from corral.kafka.log.losses import accepted_gaps
 from corral.kafka.metadata.internal_topics import SHARE_GROUPS
 from corral.kafka.records.batch import BatchHeader, checksum, read_records
 from corral.simulation.kafka import cleaned_topic
@@ -91,8 +93,8 @@ def _difference(leader: Partition, follower: Partition) -> str:
 
 def _is_handing_over(leader: Partition, follower: Partition) -> bool:
     """Whether an incomplete log leads, which it does only until a better replica has its newest records."""
-    ours, theirs = leader.log.accepted_gap, follower.log.accepted_gap
-    return bool(leader.log.lost_head_end) or (ours is not None and (theirs is None or theirs[0] > ours[0]))
+    ours, theirs = ([*(first for first, _ in accepted_gaps(each.log)), math.inf] for each in (leader, follower))
+    return bool(leader.log.lost_head_end) or ours < theirs
 
 
 def _last_values(records: Iterable[_Record]) -> set[_Record]:

@@ -15,6 +15,7 @@ from corral.kafka.client.errors import BrokerError, UnsupportedError
 from corral.kafka.client.properties import ClientProperties
 from corral.kafka.controller import isr_changes
 from corral.kafka.log.dirs.manager import LogManager
+from corral.kafka.log.losses import accepted_gaps
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.topics import (
@@ -89,8 +90,9 @@ class Topic:
         """Stop all brokers, remove the segments in ``removed``, and let one lead. Broker 2 has no replica."""
         for each in sorted(self.cluster.brokers):
             await self.cluster.stop(each)
-        for each, offset in removed.items():
-            self.remove(each, offset)
+        for each, offsets in removed.items():
+            for offset in offsets if isinstance(offsets, tuple) else (offsets,):
+                self.remove(each, offset)
         for each in (2, broker_id):
             await self.cluster.start(each)
         await until(lambda: self.leader)
@@ -225,6 +227,26 @@ async def test_a_repair_keeps_what_the_leader_has_lost_as_committed(tmp_path, ca
         assert error.levelname == "ERROR"
         assert f"offsets {on_leader} and {on_leader + 1} " in error.message
         assert error.message.endswith(f"{on_leader}.log.committed")
+
+
+async def test_records_between_two_gaps_of_the_leader_are_not_kept_as_committed(tmp_path):
+    async with topic_of(tmp_path, UNCLEAN, replicas=(3, 1)) as topic:
+        await topic.lead_alone(3, {3: (2, 6), 1: 0})
+        await topic.cluster.start(1)
+        await topic.is_whole()
+        assert topic.set_aside("committed") == [2, 3, 6, 7]
+        assert accepted_gaps(topic.replica(1).log) == [(2, 4), (6, 8)]
+
+
+async def test_a_gap_that_all_replicas_have_hides_no_later_one(tmp_path):
+    async with topic_of(tmp_path, UNCLEAN, replicas=(3, 1)) as topic:
+        await topic.lead_alone(3, {3: 2, 1: 2})
+        await topic.cluster.start(1)
+        await topic.is_whole()
+        rest = topic.records(1)
+        await topic.lead_alone(3, {3: 6})
+        await topic.cluster.start(1)
+        await until(lambda: topic.records(1) == topic.records(3) == rest)
 
 
 async def test_a_missed_removal_keeps_what_the_leader_has_lost_as_committed(tmp_path):
@@ -385,7 +407,7 @@ async def test_no_operator_sets_the_only_copy_of_a_gap_aside(tmp_path, monkeypat
     monkeypatch.setattr(IncompleteLeaders, "leadership_changed", lambda *_: None)
     async with topic_of(tmp_path, replicas=(3, 1)) as topic, topic.client() as client:
         manifest = topic.leader.log.manifest
-        manifest.update(manifest.content._replace(accepted_gap=(4, 10)))
+        manifest.update(manifest.content._replace(accepted_gaps=((4, 10),)))
         with pytest.raises(BrokerError, match="broker 3 lacks records from offset 4 on"):
             await recopy_replica(client, "t", 0, 1)
 

@@ -170,7 +170,8 @@ class Cleaning:
         if not self._is_unchanged():
             self._give_up()
             return
-        self._log.allow_replacement(self._cleaned, self._groups[0][-1].end_offset, self._compaction.removed_end)
+        end_offset, rng = self._groups[0][-1].end_offset, self._log.context.random
+        self._log.manifest.allow_replacement(self._cleaned, end_offset, self._compaction.removed_end, rng)
         self._run(self._log, self._log.manifest.save, self._allowed)
 
     def _allowed(self, is_well: bool) -> None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Final
 
-from corral.kafka.log.recovery.gaps import KnownDamage
+from corral.kafka.log.recovery.gaps import KnownDamage, merge_gaps
 from corral.system.disk.filesystem import replace_file, write_fully
 from corral.system.errors import StorageError
 
@@ -56,8 +56,9 @@ def repair_leader_epoch(directory: LogDirectory, key: PartitionKey, highest_epoc
             integrity.note_damage(key)
             directory.write_integrity()
             opened.gap_offset = offset if opened.gap_offset is None else min(opened.gap_offset, offset)
-            known = KnownDamage.read(opened.directory)._replace(gap_offset=opened.gap_offset)
-            known.save(opened.directory, opened.filesystem)
+            known = KnownDamage.read(opened.directory)
+            found = merge_gaps([*known.gaps, (offset, opened.end_offset)])
+            known._replace(gap_offset=opened.gap_offset, found=found).save(opened.directory, opened.filesystem)
         epochs.truncate_to(offset)
         epochs.assign(previous, offset)
         _write_last_epoch(opened, previous)

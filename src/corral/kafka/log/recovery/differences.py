@@ -35,10 +35,10 @@ class Differences(NamedTuple):
         """Those of some segments that may have had records."""
         return set(base_offsets) - {each.base_offset for each in self.manifest.segments if not each.size}
 
-    def gap_offsets(self, gaps: Collection[tuple[int, int]], start_offset: int) -> list[int]:
-        """Where each range stops being intact. Without a gap that its batches show, none of it is."""
+    def gaps(self, found: Collection[tuple[int, int]], start_offset: int) -> list[tuple[int, int]]:
+        """Each range from where it stops being intact. Without a gap that its batches show, none of it is."""
         return [
-            min((first for first, after in gaps if first < end and after > base), default=base)
+            (min((first for first, after in found if first < end and after > base), default=base), end)
             for base, end in self.ranges
             if end > start_offset
         ]

@@ -19,7 +19,7 @@ from corral.system.errors import DiskError, StorageError
 from corral.system.native import NATIVE
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Sequence
+    from collections.abc import Collection, Iterable, Iterator, Sequence
     from pathlib import Path
 
     from corral.kafka.log.segment import Segment
@@ -31,6 +31,20 @@ FILE: Final = "known-damage"
 _VERSION: Final = 1
 _NO_INDEX: Final = 2**31 - 1
 
+Gap = tuple[int, int]
+"""The first offset that is missing or damaged, and an offset from which the log is intact again."""
+
+
+def merge_gaps(gaps: Iterable[Gap]) -> tuple[Gap, ...]:
+    """Sort gaps, and join those that touch."""
+    merged: list[Gap] = []
+    for first, after in sorted(gaps):
+        if merged and first <= merged[-1][1]:
+            merged[-1] = merged[-1][0], max(merged[-1][1], after)
+        else:
+            merged.append((first, after))
+    return tuple(merged)
+
 
 class KnownDamage(NamedTuple):
     """The content of the file."""
@@ -40,8 +54,17 @@ class KnownDamage(NamedTuple):
     """The replica has led with the gaps before this offset."""
     is_suspect: bool = False
     """Whether the running broker has met damage. The next start verifies the whole log."""
-    gap_end: int = NO_OFFSET
-    """No gap from ``gap_offset`` on reaches this offset."""
+    found: tuple[Gap, ...] = ()
+    """The gaps that a start has found."""
+
+    @property
+    def gaps(self) -> tuple[Gap, ...]:
+        """The gaps from ``gap_offset`` on. If that offset has another origin, its gap has no known end."""
+        start = self.gap_offset
+        if start is None:
+            return ()
+        gaps = tuple((max(first, start), after) for first, after in self.found if after > start)
+        return gaps if gaps and gaps[0][0] == start else ((start, NO_OFFSET),)
 
     @classmethod
     def read(cls, directory: Path) -> KnownDamage:
@@ -49,8 +72,8 @@ class KnownDamage(NamedTuple):
         try:
             fields = json.loads((directory / FILE).read_bytes())
             gap = None if fields["gap_offset"] is None else int(fields["gap_offset"])
-            gap_end = int(fields.get("gap_end", NO_OFFSET))
-            return cls(gap, int(fields["accepted_end"]), bool(fields["is_suspect"]), gap_end)
+            found = tuple((int(first), int(after)) for first, after in fields.get("found", ()))
+            return cls(gap, int(fields["accepted_end"]), bool(fields["is_suspect"]), found)
         except FileNotFoundError:
             return cls()
         except (ValueError, LookupError, TypeError):

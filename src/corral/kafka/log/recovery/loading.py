@@ -315,15 +315,15 @@ class _Loading:
         """The first offset that is missing or damaged."""
         verify_bytes = LONG_MAX if known.is_suspect else last_stop.verify_bytes
         found = list(gaps.find_gaps(segments, set(checked), evidence, verify_bytes, self._index_interval))
-        offsets = [first for first, after in found if first >= known.accepted_end and after > last_stop.start_offset]
-        offsets += differences.gap_offsets(found, last_stop.start_offset)
-        self._has_lost_records |= bool(offsets)
-        first = min((each for each in (*offsets, known.gap_offset) if each is not None and each < end), default=None)
-        now_known = gaps.KnownDamage(first, known.accepted_end)
+        new = [
+            (first, after) for first, after in found if first >= known.accepted_end and after > last_stop.start_offset
+        ]
+        new += differences.gaps(found, last_stop.start_offset)
+        self._has_lost_records |= bool(new)
+        current = gaps.merge_gaps(gap for gap in (*new, *known.gaps) if gap[0] < end)
+        first = current[0][0] if current else None
+        now_known = gaps.KnownDamage(first, known.accepted_end, found=current)
         if first is not None:
-            ends = [after for _, after in (*found, *differences.ranges)]
-            ends += [] if known.gap_offset is None else [known.gap_end]
-            now_known = now_known._replace(gap_end=max(ends))
             log.error(
                 "%s: records are missing or damaged at offset %d. If another replica leads, the log is fetched again "
                 "from there",

@@ -202,8 +202,9 @@ class LogSummary(Struct):
     size: int = int64()
     removed_end: int = int64()
     removal_id: int = int64()
-    gap_offset: int = int64(default=-1)
-    gap_end: int = int64(default=-1)
+    gap_offsets: list[int] = array(int64)
+    gap_ends: list[int] = array(int64)
+    """With ``gap_offsets``, the ranges in which records are lost, in order."""
     common_epoch: int = int32(default=-1, tag=0, tagged="6+")
     common_epoch_end: int = int64(default=-1, tag=1, tagged="6+")
     """With ``common_epoch``, what OffsetForLeaderEpoch returns for the query's ``last_epoch``."""

@@ -1,11 +1,10 @@
 """The cleaner rests only when there is nothing to do."""
 
-import asyncio
 from pathlib import Path
 
 from corral.kafka.log.config import LogConfig
 from corral.system.host import Machine
-from tests.support.kafka.log_manager import TOPIC_ID, HandClock, opened
+from tests.support.kafka.log_manager import TOPIC_ID, HandClock, opened, start_work
 from tests.support.kafka.record_batches import batch
 from tests.support.waiting import until
 
@@ -22,7 +21,7 @@ async def test_all_logs_are_compacted_within_one_backoff(tmp_path: Path) -> None
         log.flush()
     for log in logs[1:]:
         log.advance_high_watermark(3)
-    manager.start(asyncio.get_running_loop())
+    start_work(manager)
     clock.now_ms += manager.settings.log_cleaner_backoff_ms
     manager.advance()
     # This one gets ready during the round.

@@ -14,6 +14,7 @@ from corral.kafka.log.cleaner.cleaner import Cleaner
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.context import LogContext
 from corral.kafka.log.dirs.manager import LogManager
+from corral.kafka.log.dirs.ports import NO_BROKER
 from corral.kafka.log.partition_log import PartitionLog
 from corral.kafka.log.retention import retain
 from corral.kafka.protocol.partitions import PartitionKey
@@ -21,7 +22,7 @@ from corral.system.clock import Clock
 from corral.system.errors import StorageError
 from corral.system.host import Machine
 from tests.support.faulty_disk import FailingFileSystem, input_output_error
-from tests.support.kafka.log_manager import TOPIC_ID, HandClock, opened
+from tests.support.kafka.log_manager import TOPIC_ID, HandClock, opened, start_work
 from tests.support.kafka.record_batches import batch, everything
 from tests.support.waiting import until
 
@@ -110,6 +111,7 @@ async def test_segments_may_go_before_their_compaction_begins(tmp_path: Path) ->
     log.flush()
     filled(manager, "u")
     worker = manager._machine.worker("compaction", asyncio.get_running_loop())
+    manager.hooks = replace(NO_BROKER, is_known=lambda *_: True)
     choosing = Cleaner(manager, worker, Clock()).choose()
     next(choosing)
     assert retain(log, 0)
@@ -192,7 +194,7 @@ def test_wall_time_that_is_set_back_holds_nothing_up(tmp_path: Path) -> None:
 
     async def run() -> None:
         manager = opened(tmp_path, machine=Machine(clock=clock))
-        manager.start(asyncio.get_running_loop())
+        start_work(manager)
         filled(manager, "t", b"value")
         clock.wall -= 3_600_000
         clock.now_ms += manager.settings.replica_high_watermark_checkpoint_interval_ms
@@ -234,7 +236,7 @@ def test_a_disk_may_fail_when_its_last_log_has_just_moved_away(tmp_path: Path) -
             machine=Machine(filesystem=DyingDisk()),
             on_failure=lambda path, partitions: failures.append((path, partitions)),
         )
-        manager.start(asyncio.get_running_loop())
+        start_work(manager)
         log = filled(manager, "t", b"value")
         manager.move("t", 0, manager.directories[1])
         await until(lambda: failures)

@@ -14,7 +14,7 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.system.errors import DirectoryInUseError, StorageError
 from corral.system.host import Machine
 from tests.support.faulty_disk import FailingFileSystem, disk_full, input_output_error
-from tests.support.kafka.log_manager import TOPIC_ID, HandClock, opened
+from tests.support.kafka.log_manager import TOPIC_ID, HandClock, opened, start_work
 from tests.support.kafka.record_batches import batch, everything, from_producer
 from tests.support.waiting import until
 
@@ -121,7 +121,7 @@ def test_a_failed_sync_takes_the_directory_offline(tmp_path: Path) -> None:
             config_of=lambda _: LogConfig(flush_messages=1),
             on_failure=lambda path, partitions: failures.append((path, partitions)),
         )
-        manager.start(asyncio.get_running_loop())
+        start_work(manager)
         log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
         disk.fail("sync_data", input_output_error)
         log.append(batch(b"a"), leader_epoch=0, now_ms=0)
@@ -135,7 +135,7 @@ def test_a_failed_sync_takes_the_directory_offline(tmp_path: Path) -> None:
 
 async def test_a_closed_segment_is_synced_without_the_one_that_is_written(tmp_path: Path) -> None:
     manager = opened(tmp_path)
-    manager.start(asyncio.get_running_loop())
+    start_work(manager)
     log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
     log.append(batch(b"a"), leader_epoch=0, now_ms=0)
     log.roll(0)
@@ -147,9 +147,8 @@ async def test_a_closed_segment_is_synced_without_the_one_that_is_written(tmp_pa
 
 async def test_with_flush_messages_records_are_synced_before_they_may_be_acknowledged(tmp_path: Path) -> None:
     manager = opened(tmp_path, config_of=lambda _: LogConfig(flush_messages=1))
-    manager.start(asyncio.get_running_loop())
     flushed = []
-    manager.on_flushed = flushed.append
+    start_work(manager, on_flushed=flushed.append)
     log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
     for value in (b"a", b"b", b"c"):
         log.append(batch(value), leader_epoch=0, now_ms=0)
@@ -163,7 +162,7 @@ async def test_with_flush_messages_records_are_synced_before_they_may_be_acknowl
 @pytest.mark.parametrize("is_truncated", [False, True])
 async def test_records_that_need_a_sync_do_not_wait_for_the_next_append(tmp_path: Path, is_truncated) -> None:
     manager = opened(tmp_path)
-    manager.start(asyncio.get_running_loop())
+    start_work(manager)
     log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
     for value in (b"a", b"b"):
         log.append(batch(value), leader_epoch=0, now_ms=0)
@@ -182,10 +181,9 @@ def test_old_segments_and_deleted_partitions_disappear_on_schedule(tmp_path: Pat
 
     async def run() -> None:
         manager = opened(tmp_path, machine=Machine(clock=clock), settings=settings, config_of=lambda _: config)
-        manager.start(asyncio.get_running_loop())
-        log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
         shortened: list[PartitionLog] = []
-        manager.on_shortened = shortened.append
+        start_work(manager, on_shortened=shortened.append)
+        log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
         manager.get_or_create("gone", 0, TOPIC_ID, is_new=True)
         for _ in range(3):
             log.append(batch(b"a", timestamp=clock.now_ms), leader_epoch=0, now_ms=clock.now_ms)
@@ -214,7 +212,7 @@ def test_producers_first_expire_after_a_whole_interval(tmp_path: Path) -> None:
     async def run() -> None:
         settings = ManagerSettings(producer_id_expiration_ms=1000)
         manager = opened(tmp_path, machine=Machine(clock=clock), settings=settings)
-        manager.start(asyncio.get_running_loop())
+        start_work(manager)
         log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
         log.append(from_producer(0, b"a"), leader_epoch=0, now_ms=clock.now_ms)
         for passed_ms, producers in ((599_000, 1), (2000, 0)):
@@ -229,7 +227,7 @@ def test_producers_first_expire_after_a_whole_interval(tmp_path: Path) -> None:
 async def test_a_log_moves_to_another_directory_while_it_is_written(tmp_path: Path) -> None:
     manager = opened(tmp_path / "a", tmp_path / "b", config_of=lambda _: LogConfig(segment_bytes=50_000))
     first, second = manager.directories
-    manager.start(asyncio.get_running_loop())
+    start_work(manager)
     log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
     assert manager.directory_of(log) is first
     written = []
@@ -262,7 +260,7 @@ async def test_a_log_moves_to_another_directory_while_it_is_written(tmp_path: Pa
 async def test_moves_keep_to_their_rate_until_it_is_changed(tmp_path: Path) -> None:
     slow = ManagerSettings(replica_alter_log_dirs_io_max_bytes_per_second=100)
     manager = opened(tmp_path / "a", tmp_path / "b", settings=slow)
-    manager.start(asyncio.get_running_loop())
+    start_work(manager)
     log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
     for _ in range(3):
         log.append(batch(bytes(900_000)), leader_epoch=0, now_ms=0)
@@ -281,7 +279,7 @@ def test_compacted_topics_are_compacted_on_schedule(tmp_path: Path) -> None:
 
     async def run() -> None:
         manager = opened(tmp_path, machine=Machine(clock=clock), config_of=lambda _: config)
-        manager.start(asyncio.get_running_loop())
+        start_work(manager)
         log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
         for value in range(100):
             log.append(batch(b"%d" % value, key=b"k"), leader_epoch=0, now_ms=0)
@@ -316,8 +314,7 @@ async def test_what_was_not_synced_before_a_crash_can_be_read_after_the_start(tm
         directory.close()
     manager = opened(tmp_path, config_of=lambda topic: config)
     flushed = asyncio.Event()
-    manager.on_flushed = lambda _: flushed.set()
-    manager.start(asyncio.get_running_loop())
+    start_work(manager, on_flushed=lambda _: flushed.set())
     await asyncio.wait_for(flushed.wait(), 60)
     found = manager.find("events", 0)
     assert found is not None
@@ -330,7 +327,7 @@ def test_flush_ms_takes_effect_on_a_log_that_is_open(tmp_path: Path) -> None:
 
     async def run() -> None:
         manager = opened(tmp_path, machine=Machine(clock=clock))
-        manager.start(asyncio.get_running_loop())
+        start_work(manager)
         log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
         log.append(batch(b"a"), leader_epoch=0, now_ms=clock.now_ms)
         log.config = LogConfig(flush_ms=1)

@@ -1,6 +1,5 @@
 """A start notices the files that an operator has removed, emptied or replaced, and nothing that the broker did."""
 
-import asyncio
 import os
 import random
 import shutil
@@ -24,7 +23,7 @@ from corral.system.disk.filesystem import REAL
 from corral.system.errors import StorageError
 from corral.system.host import Machine
 from tests.support.kafka.compaction import compact
-from tests.support.kafka.log_manager import TOPIC_ID, opened
+from tests.support.kafka.log_manager import TOPIC_ID, opened, start_work
 from tests.support.kafka.record_batches import batch, marker
 from tests.support.waiting import until
 
@@ -150,7 +149,7 @@ async def test_many_manifests_are_written_in_several_jobs(tmp_path, monkeypatch)
     (directory,) = manager.directories
     directory.write_checkpoints()
     assert (len(list(tmp_path.glob(f"*/{FILE}"))), directory.keeps_manifests) == (2, False)
-    manager.start(asyncio.get_running_loop())
+    start_work(manager)
     await until(lambda: directory.keeps_manifests)
     assert len(list(tmp_path.glob(f"*/{FILE}"))) == 7
     manager.close()

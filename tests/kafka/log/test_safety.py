@@ -17,7 +17,7 @@ from corral.kafka.records.batch import Record, build_batch
 from corral.system.errors import StorageError, is_shortage
 from corral.system.host import Machine
 from tests.support.faulty_disk import FailingFileSystem
-from tests.support.kafka.log_manager import TOPIC_ID, HandClock, opened
+from tests.support.kafka.log_manager import TOPIC_ID, HandClock, opened, start_work
 from tests.support.kafka.record_batches import batch, everything
 from tests.support.waiting import until
 
@@ -41,7 +41,7 @@ def test_only_directories_that_were_marked_for_deletion_are_deleted(tmp_path: Pa
     async def test() -> None:
         manager = opened(tmp_path, machine=Machine(clock=clock))
         clock.now_ms += 10**9
-        manager.start(asyncio.get_running_loop())
+        start_work(manager)
         await until(lambda: not deleted.exists())
         manager.close()
 
@@ -54,13 +54,13 @@ def test_the_copy_of_a_move_stays_if_the_original_is_lost(tmp_path: Path) -> Non
 
     async def test() -> None:
         manager = opened(*paths)
-        manager.start(asyncio.get_running_loop())
+        start_work(manager)
         manager.get_or_create("t", 0, TOPIC_ID, is_new=True).append(batch(b"x" * 100_000), leader_epoch=0, now_ms=0)
         manager.move("t", 0, manager.directories[1])
         manager.abandon()
         shutil.rmtree(paths[0])
         manager = opened(*paths)
-        manager.start(asyncio.get_running_loop())
+        start_work(manager)
         (aside,) = paths[1].glob("t-0.*-stray")
         restored = manager.take_back(aside, "t", 0)
         assert (topic_id_of(restored), everything(restored)) == (TOPIC_ID, [(0, b"x" * 100_000)])
@@ -71,7 +71,7 @@ def test_the_copy_of_a_move_stays_if_the_original_is_lost(tmp_path: Path) -> Non
 
 async def test_many_moves_take_turns(tmp_path: Path) -> None:
     manager = opened(tmp_path / "a", tmp_path / "b")
-    manager.start(asyncio.get_running_loop())
+    start_work(manager)
     target = manager.directories[1]
     manager.cordoned = frozenset({target.path})
     for partition in range(20):
@@ -100,7 +100,6 @@ def test_an_unknown_log_is_not_compacted(tmp_path: Path) -> None:
 
     async def test() -> None:
         manager = opened(tmp_path, config_of=lambda _: config, settings=ManagerSettings(log_cleaner_backoff_ms=1))
-        manager.is_known = lambda topic, _: topic == "known"
         # Of two logs that are equally dirty, the cleaner takes the first.
         unknown, known = (manager.get_or_create(topic, 0, TOPIC_ID, is_new=True) for topic in ("unknown", "known"))
         for log in (unknown, known):
@@ -108,7 +107,7 @@ def test_an_unknown_log_is_not_compacted(tmp_path: Path) -> None:
                 log.append(build_batch([Record(0, 1000, b"key", b"value")]), leader_epoch=0, now_ms=0)
             log.advance_high_watermark(4)
             log.flush()
-        manager.start(asyncio.get_running_loop())
+        start_work(manager, is_known=lambda topic, _: topic == "known")
         await until(lambda: known.compacted_end)
         assert len(everything(unknown)) == 4
         manager.close()
@@ -141,8 +140,7 @@ def test_a_shortage_is_not_a_failed_disk(tmp_path: Path, number: int) -> None:
         manager = opened(
             tmp_path, machine=Machine(filesystem=disk, clock=clock), config_of=lambda _: LogConfig(segment_bytes=100)
         )
-        manager.on_closed, manager.on_available = closed.append, available.set
-        manager.start(asyncio.get_running_loop())
+        start_work(manager, on_closed=closed.append, on_available=available.set)
         log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
         log.append(batch(b"a", b"b"), leader_epoch=0, now_ms=0)
         log.advance_high_watermark(2)

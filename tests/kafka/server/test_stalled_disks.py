@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
 from types import SimpleNamespace
 
 import pytest
 
 from corral.kafka.log.dirs.directory import LogDirectory
+from corral.kafka.log.trash import Trash
 from corral.kafka.server.stalled_disks import StalledDisks
+from corral.system.clock import Clock
 from corral.system.disk.filesystem import REAL
 
 pytestmark = pytest.mark.virtual_time
@@ -18,14 +19,15 @@ pytestmark = pytest.mark.virtual_time
 def watched(path, *, waits_for_disk=True):
     directory = LogDirectory(path, REAL)
     directory.logs["t", 0] = SimpleNamespace(waits_for_disk=waits_for_disk)
-    logs = SimpleNamespace(directories=[directory], jobs=Counter({directory: 1000}), finished_jobs=Counter())
+    directory.jobs.submitted = 1000
+    logs = SimpleNamespace(directories=[directory])
     changes = []
     disks = StalledDisks(logs, 20_000, asyncio.get_running_loop(), lambda: changes.append(disks.hands_over))
 
     async def finish_jobs(count, each_s):
         for _ in range(count):
             await asyncio.sleep(each_s)
-            logs.finished_jobs[directory] += 1
+            directory.jobs.finish()
 
     return disks, directory, finish_jobs, changes
 
@@ -33,6 +35,21 @@ def watched(path, *, waits_for_disk=True):
 async def test_a_long_queue_is_no_stall(tmp_path):
     disks, _, finish_jobs, changes = watched(tmp_path)
     await finish_jobs(10, 18)
+    assert (changes, disks.has_stall) == ([], False)
+
+
+async def test_one_long_job_is_no_stall(tmp_path):
+    disks, directory, _, changes = watched(tmp_path)
+    deleted = tmp_path / "t-0.deleted"
+    deleted.mkdir()
+    for number in range(10):
+        (deleted / f"{number}.log").touch()
+    files_left = []
+    Trash(REAL, Clock()).remove(deleted, lambda: files_left.append(len(list(deleted.iterdir()))))
+    assert (files_left, deleted.exists()) == ([*range(9, -1, -1)], False)
+    for _ in files_left:
+        await asyncio.sleep(18)
+        directory.jobs.advance()
     assert (changes, disks.has_stall) == ([], False)
 
 

@@ -114,8 +114,11 @@ class Flush:
         self._directories = directories
         self._filesystem = filesystem
 
-    def run(self) -> None:
-        """Return when all of it is on the disk. Raises DiskError: then nothing is known of what was written."""
+    def run(self, progress: Callable[[], None] = lambda: None) -> None:
+        """Return when all of it is on the disk. Raises DiskError: then nothing is known of what was written.
+
+        ``progress`` is called after each file.
+        """
         path = Path()
         try:
             for path in self._paths:
@@ -128,6 +131,7 @@ class Flush:
                     self._filesystem.sync_data(descriptor)
                 finally:
                     self._filesystem.close(descriptor)
+                progress()
             for path in self._directories:
                 with suppress(FileNotFoundError):
                     self._filesystem.sync_directory(path)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import shutil
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from corral.system.clock import Clock
@@ -34,9 +35,15 @@ class Trash:
             else:
                 yield path
 
-    def remove(self, path: Path) -> None:
-        """Delete it. Large files take a while, so this runs in a thread."""
+    def remove(self, path: Path, progress: Callable[[], None]) -> None:
+        """Delete it, and call ``progress`` after each file of a directory. It runs in a thread."""
         if path.is_dir():
+            # A link's target is not the broker's to empty.
+            with suppress(OSError):
+                for file in () if path.is_symlink() else path.iterdir():
+                    with suppress(OSError):
+                        file.unlink()
+                    progress()
             shutil.rmtree(path, ignore_errors=True)
         else:
             remove_if_present(path, self._filesystem)

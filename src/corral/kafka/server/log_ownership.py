@@ -85,7 +85,6 @@ class LogOwnership:
         self._reported: set[str] = set()
         self._tasks: set[asyncio.Task[None]] = set()
         self._review_timer = loop.call_later(_REVIEW_DELAY_S, self.review)
-        logs.is_known = self.is_known
         replicas.on_leadership.append(self._role_changed)
 
     def close(self) -> None:
@@ -95,9 +94,9 @@ class LogOwnership:
         for task in self._tasks:
             task.cancel()
 
-    async def start(self, machine: Machine) -> None:
+    async def start(self, machine: Machine, request_roles: Callable[[], None]) -> None:
         """Delete the logs of topics that were deleted without this broker, now and later. Raises KeeperError."""
-        deletions = MissedDeletions(self._logs, machine, self._replicas, self._zookeeper)
+        deletions = MissedDeletions(self._logs, machine, self._replicas, self._zookeeper, request_roles)
         await deletions.catch_up()
         self._old_logs = dict(self._logs)
         self._spawn(deletions.follow())

@@ -17,7 +17,7 @@ from corral.system.polling import loop_backoff
 from corral.system.turns import in_turns
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Mapping
+    from collections.abc import Callable, Container, Mapping
     from pathlib import Path
 
     from corral.client import Client
@@ -34,7 +34,15 @@ _DIRECTORY_US: Final = 100
 class MissedDeletions:
     """See the module."""
 
-    def __init__(self, logs: LogManager, machine: Machine, replicas: Replicas, zookeeper: Client) -> None:
+    def __init__(
+        self,
+        logs: LogManager,
+        machine: Machine,
+        replicas: Replicas,
+        zookeeper: Client,
+        request_roles: Callable[[], None],
+    ) -> None:
+        self._request_roles = request_roles
         self._logs = logs
         self._machine = machine
         self._replicas = replicas
@@ -115,9 +123,9 @@ class MissedDeletions:
             except (StorageError, OSError) as error:
                 log.warning("cannot delete the logs of deleted topics in %s: %s", directory, error)
                 is_complete = False
-        if had_roles and self._logs.on_available is not None:
+        if had_roles:
             # A role in a new topic may have been refused because of an old log.
-            self._logs.on_available()
+            self._request_roles()
         return is_complete
 
     def _delete_if_named(self, path: Path, deleted: Container[bytes], names: Container[str]) -> None:

@@ -1,7 +1,7 @@
 """Notices log directories whose disks have stopped responding, so that brokers with working disks take over.
 
 A hung disk reports no error, and the broker's session lives on. A directory is stalled when its thread has jobs and has
-finished none for ``log.dir.stall.timeout.ms``. The checkpoint of the high watermarks gives an idle directory such jobs.
+made no progress for ``log.dir.stall.timeout.ms``. The checkpoint of the high watermarks gives an idle directory jobs.
 
 Nothing goes offline and no broker ends, because shared storage can stall all disks at once and then return.
 """
@@ -9,18 +9,15 @@ Nothing goes offline and no broker ends, because shared storage can stall all di
 from __future__ import annotations
 
 import logging
-from collections import Counter
 from dataclasses import dataclass
-from functools import cached_property
 from typing import TYPE_CHECKING, Final
-
-from corral.kafka.log.dirs.manager import LogManager
 
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
 
     from corral.kafka.log.dirs.directory import LogDirectory
+    from corral.kafka.log.dirs.manager import LogManager
 
 log = logging.getLogger(__name__)
 
@@ -34,38 +31,11 @@ _UNSYNCED_TIMEOUTS: Final = 3
 """If no write waits for a sync, the page cache still serves clients, and a handover waits for this many timeouts."""
 
 
-class WatchedLogs(LogManager):
-    """A log manager that counts the jobs of each directory's thread."""
-
-    @cached_property
-    def jobs(self) -> Counter[LogDirectory]:
-        """The jobs that were submitted."""
-        return Counter()
-
-    @cached_property
-    def finished_jobs(self) -> dict[LogDirectory, int]:
-        """The jobs that have returned or failed. Only a directory's thread changes its count."""
-        return dict.fromkeys(self.directories, 0)
-
-    def run_in_thread(self, directory: LogDirectory, job: Callable[[], None], done: Callable[[], None]) -> None:
-        """See the base class."""
-        finished = self.finished_jobs
-
-        def counted() -> None:
-            try:
-                job()
-            finally:
-                finished[directory] += 1
-
-        self.jobs[directory] += 1
-        super().run_in_thread(directory, counted, done)
-
-
 @dataclass(slots=True)
 class _Progress:
     """What the checks have seen of one directory. They are counted, so a pause of the process is not a stall."""
 
-    finished_jobs: int = 0
+    steps: int = 0
     waiting_checks: int = 0
     healthy_checks: int = 0
     stalled_checks: int = 0
@@ -80,7 +50,7 @@ class StalledDisks:
     """Checks the log directories until it is closed. ``on_change`` is called when :attr:`hands_over` has changed."""
 
     def __init__(
-        self, logs: WatchedLogs, timeout_ms: int, loop: asyncio.AbstractEventLoop, on_change: Callable[[], None]
+        self, logs: LogManager, timeout_ms: int, loop: asyncio.AbstractEventLoop, on_change: Callable[[], None]
     ) -> None:
         self._logs = logs
         self._check_s = timeout_ms / _CHECKS_PER_TIMEOUT / 1000
@@ -116,9 +86,9 @@ class StalledDisks:
             self._on_change()
 
     def _check_directory(self, directory: LogDirectory, progress: _Progress) -> None:
-        finished = self._logs.finished_jobs[directory]
-        is_waiting = directory.failure is None and progress.finished_jobs == finished < self._logs.jobs[directory]
-        progress.finished_jobs = finished
+        jobs, steps = directory.jobs, directory.jobs.steps
+        is_waiting = directory.failure is None and progress.steps == steps and jobs.finished < jobs.submitted
+        progress.steps = steps
         progress.waiting_checks = progress.waiting_checks + 1 if is_waiting else 0
         # A check can come just after a job was submitted, so one check without progress is no wait.
         progress.healthy_checks = progress.healthy_checks + 1 if progress.waiting_checks <= 1 else 0

@@ -80,7 +80,7 @@ class TierContext:
     copy_slots: asyncio.Semaphore
     """A copy keeps its segment open, so no more copies begin than there are threads for."""
     is_known: Callable[[str, int], bool]
-    """See :attr:`~corral.kafka.log.dirs.manager.LogManager.is_known`."""
+    """See :attr:`~corral.kafka.log.dirs.ports.LogHooks.is_known`."""
     copied_bytes: int = 0
     copied_segments: int = 0
     copy_failures: int = 0

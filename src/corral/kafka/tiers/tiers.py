@@ -95,7 +95,7 @@ class Tiers:
         self._problems: dict[str, str] = {}
         self._timer: asyncio.Handle = self._schedule()
 
-    async def start(self, logs: LogManager, zookeeper: Client) -> None:
+    async def start(self, logs: LogManager, zookeeper: Client, is_known: Callable[[str, int], bool]) -> None:
         """Find out what the store must have. Raises KeeperError."""
         settings, store, machine = self.settings, self._store, self._machine
         interval_ms = settings.remote_log_manager_task_interval_ms
@@ -118,7 +118,7 @@ class Tiers:
             limited_log=self._limited_log,
             describe_topic=self._describe_topic,
             copy_slots=asyncio.Semaphore(settings.copiers),
-            is_known=logs.is_known,
+            is_known=is_known,
         )
         self._deletions = Deletions(self.context)
         store.expects_segments = any(opened.config.remote_storage_enable and opened.start_offset for _, opened in logs)

@@ -337,7 +337,7 @@ async def test_a_full_broker_stays_out_of_the_isr_until_it_has_space(tmp_path):
         )
         await write(cluster, 2)
         assert full.node_id not in leader(cluster).isr
-        full.logs.on_space()
+        full.logs.hooks.on_space()
         await until(lambda: cluster.is_whole("t"))
 
 

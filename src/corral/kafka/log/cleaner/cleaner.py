@@ -297,7 +297,7 @@ class Cleaner:
                 memory = self._logs.settings.log_cleaner_dedupe_buffer_size
                 self._current = opened
                 # The copy of a move may have values whose tombstones it has yet to reach.
-                delay_ms = LONG_MAX if self._logs.is_moving(key) else self._logs.removal_delay_ms(key)
+                delay_ms = LONG_MAX if self._logs.is_moving(key) else self._logs.hooks.removal_delay_ms(key)
                 ended = partial(self._ended, candidate)
                 self._cleaning = Cleaning(candidate, self._run, ended, now_ms, memory, delay_ms)
                 self._cleaning.start()

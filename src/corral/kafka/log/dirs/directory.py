@@ -7,6 +7,7 @@ import os
 import re
 import threading
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -78,6 +79,25 @@ def was_opened(path: Path) -> bool:
     return any(os.path.exists(path / name) for name in (LOCK_FILE, RECOVERY_POINTS))  # noqa: PTH110 - a disk may fail
 
 
+@dataclass(slots=True)
+class Jobs:
+    """The work of a directory's thread, by which a disk that hangs is noticed. Only that thread calls the methods."""
+
+    submitted: int = 0
+    finished: int = 0
+    steps: int = 0
+    """Rises with each finished job, and with each file or chunk of a long one."""
+
+    def advance(self) -> None:
+        """Note that the disk has responded."""
+        self.steps += 1
+
+    def finish(self) -> None:
+        """Note that a job has returned or failed."""
+        self.finished += 1
+        self.advance()
+
+
 class LogDirectory:
     """Locked from :meth:`open` until :meth:`close`. What the last broker has left there is read once."""
 
@@ -86,6 +106,7 @@ class LogDirectory:
         self.failure: StorageError | None = None
         """Why it cannot be used any more."""
         self.logs: dict[PartitionKey, PartitionLog] = {}
+        self.jobs = Jobs()
         self.integrity: DirectoryIntegrity | None = None
         """Set by :meth:`begin_generation`."""
         self.keeps_manifests = False

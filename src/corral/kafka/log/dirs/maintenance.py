@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections import deque
+from collections import OrderedDict, deque
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -46,8 +46,8 @@ class Maintenance:
         self._saving: dict[LogDirectory, list[Callable[[], None]]] = {}
         """Directories whose start offsets are being written, with the callers that need another write."""
         self._renewing: set[LogDirectory] = set()
-        self._preparing: set[PartitionLog] = set()
-        """Logs whose retention waits for their manifest."""
+        self._preparing: dict[LogDirectory, OrderedDict[PartitionLog, None]] = {}
+        """Logs whose retention waits for their manifest. That of the first one is being written."""
         self._prepared: deque[PartitionLog] = deque()
         self._schedule = Schedule()
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -137,10 +137,10 @@ class Maintenance:
                 self.flush_soon(opened)
             else:
                 self.flush_if_due(opened)
-            if self._logs.on_flushed is not None:
-                self._logs.on_flushed(opened)
+            self._logs.hooks.on_flushed(opened)
 
-        self._logs.run_in_thread(self._logs.directory_of(opened), flush.run, done)
+        directory = self._logs.directory_of(opened)
+        self._logs.run_in_thread(directory, partial(flush.run, directory.jobs.advance), done)
 
     def sync_cut(self, opened: PartitionLog, needs_checkpoints: bool, done: Callable[[], None]) -> None:
         """Sync a log that was truncated. Raises StorageError.
@@ -151,14 +151,13 @@ class Maintenance:
         flush = opened.begin_flush()
 
         def sync() -> None:
-            flush.run()
+            flush.run(directory.jobs.advance)
             if needs_checkpoints:
                 directory.write_high_watermarks()
 
         def synced() -> None:
             opened.end_flush(flush)
-            if self._logs.on_flushed is not None:
-                self._logs.on_flushed(opened)
+            self._logs.hooks.on_flushed(opened)
             done()
 
         self._logs.run_in_thread(directory, sync, synced)
@@ -228,8 +227,7 @@ class Maintenance:
         for _, opened in self._logs:
             # This also chooses the path of appends.
             opened.config = opened.config
-        if self._logs.on_space is not None:
-            self._logs.on_space()
+        self._logs.hooks.on_space()
 
     def _is_short_of_space(self, directory: LogDirectory) -> bool:
         """Look at the disk of a directory, and have its reserve written if that is due."""
@@ -253,7 +251,9 @@ class Maintenance:
         for path in self._trash.due(short):
             directory = next(each for each in self._logs.directories if each.path in path.parents)
             if directory.failure is None:
-                self._logs.run_in_thread(directory, partial(self._trash.remove, path), lambda: None)
+                self._logs.run_in_thread(
+                    directory, partial(self._trash.remove, path, directory.jobs.advance), lambda: None
+                )
             yield
 
     def _retain(self) -> Steps:
@@ -263,14 +263,27 @@ class Maintenance:
         yield from self._write(lambda each: self._context.set_aside.evict(each.path, self._context.filesystem))
 
     def _prepare_retention(self, opened: PartitionLog) -> None:
-        def saved() -> None:
-            self._preparing.remove(opened)
-            self._prepared.append(opened)
-            self.hasten(self._retain_prepared)
+        directory = self._logs.directory_of(opened)
+        queue = self._preparing.setdefault(directory, OrderedDict())
+        is_idle, queue[opened] = not queue, None
+        if is_idle:
+            self._commit_next(directory)
 
-        if opened not in self._preparing:
-            self._preparing.add(opened)
-            self.save_manifest(opened, saved)
+    def _commit_next(self, directory: LogDirectory) -> None:
+        """Write one manifest at a time, so that a producer's sync does not wait behind thousands."""
+        queue = self._preparing[directory]
+
+        def saved() -> None:
+            self._prepared.append(queue.popitem(last=False)[0])
+            self.hasten(self._retain_prepared)
+            self._commit_next(directory)
+
+        while queue and self._loop is not None and directory.failure is None:
+            opened = next(iter(queue))
+            if self._logs.is_open(opened) and self._logs.directory_of(opened) is directory:
+                self._logs.run_in_thread(directory, opened.manifest.commit, saved)
+                return
+            del queue[opened]
 
     def _retain_prepared(self) -> Steps:
         """Go on with the logs whose manifests allow the deletion now."""
@@ -300,8 +313,8 @@ class Maintenance:
         except (StorageError, OSError) as error:
             self._logs.log_failed(opened.directory, as_storage_error(error, opened.directory))
             return 0
-        if count and self._logs.on_shortened is not None:
-            self._logs.on_shortened(opened)
+        if count:
+            self._logs.hooks.on_shortened(opened)
         return count
 
     # Other tasks

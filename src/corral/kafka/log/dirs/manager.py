@@ -24,6 +24,7 @@ from corral.kafka.log.dirs.directory import (
 )
 from corral.kafka.log.dirs.maintenance import Maintenance
 from corral.kafka.log.dirs.moves import Moves
+from corral.kafka.log.dirs.ports import NO_BROKER, LogHooks
 from corral.kafka.log.dirs.reloading import Reload
 from corral.kafka.log.dirs.reserve import Reserve
 from corral.kafka.log.dirs.schedule import Steps
@@ -97,20 +98,7 @@ class LogManager:
         self.full_directories = self._context.full_directories
         self._logs: dict[PartitionKey, PartitionLog] = {}
         self._trash = Trash(self._filesystem, self._machine.clock)
-        self.on_flushed: Callable[[PartitionLog], None] | None = None
-        """Called when more of a log may be acknowledged because it is on the disk now."""
-        self.on_shortened: Callable[[PartitionLog], None] | None = None
-        """Called when retention has removed records from the beginning of a log."""
-        self.on_space: Callable[[], None] | None = None
-        """Called when ``full_directories`` has changed."""
-        self.is_known: Callable[[str, int], bool] = lambda _topic, _partition: True
-        """Whether the cluster has assigned a partition to this broker, and the settings of its topic are known."""
-        self.removal_delay_ms: Callable[[PartitionKey], int] = lambda _: 0
-        """How much longer compaction keeps tombstones and markers, because another replica may lack them."""
-        self.on_closed: Callable[[PartitionLog], None] | None = None
-        """Called when a log must not be used any more because it will be reloaded."""
-        self.on_available: Callable[[], None] | None = None
-        """Called when :meth:`get_or_create` should be repeated for logs that lacked file descriptors or memory."""
+        self.hooks = NO_BROKER
         self._reloads: dict[PartitionKey, Reload] = {}
         self._is_retry_due = False
         self.moves = Moves(self, self._trash, self._machine)
@@ -211,8 +199,9 @@ class LogManager:
         self._logs[partition] = directory.logs[partition] = opened
         return opened
 
-    def start(self, loop: asyncio.AbstractEventLoop) -> None:
+    def start(self, loop: asyncio.AbstractEventLoop, hooks: LogHooks) -> None:
         """Begin with the work in the background."""
+        self.hooks = hooks
         self._loop = self.moves.loop = loop
         for directory in self.directories:
             if directory.failure is None:
@@ -320,12 +309,12 @@ class LogManager:
         return iter(tuple(self._logs.items()))
 
     def managed(self) -> Iterator[tuple[PartitionKey, PartitionLog]]:
-        """The logs that retention and compaction may change: see :attr:`is_known`. All others stay as they are."""
+        """The logs that retention and compaction may change: see ``LogHooks.is_known``. All others stay as they are."""
         return ((key, opened) for key, opened in self if self.is_managed(key, opened))
 
     def is_managed(self, key: PartitionKey, opened: PartitionLog) -> bool:
         """Whether a log is still one of :meth:`managed`."""
-        return self._logs.get(key) is opened and self.is_known(*key)
+        return self._logs.get(key) is opened and self.hooks.is_known(*key)
 
     def is_open(self, opened: PartitionLog) -> bool:
         """Whether a log is still in use."""
@@ -550,8 +539,7 @@ class LogManager:
         self.moves.cancel(key)
         # The log stays in its directory's table, so that the checkpoints keep its offsets.
         reload = self._reloads[key] = Reload(self._logs.pop(key))
-        if self.on_closed is not None:
-            self.on_closed(reload.closed)
+        self.hooks.on_closed(reload.closed)
 
     def _reload(self) -> Steps:
         # Recovery and a compaction must not both handle the compaction's files.
@@ -559,11 +547,12 @@ class LogManager:
             for key, reload in tuple(self._reloads.items()):
                 if not reload.has_begun and not self._cleaner.is_compacting(reload.closed):
                     reload.has_begun = True
-                    job = partial(reload.run, self._context, self._machine.clock.wall_ms())
-                    self.run_in_thread(self.directory_of(reload.closed), job, partial(self._reloaded, key, reload))
-        if self._is_retry_due and self.on_available is not None:
+                    directory = self.directory_of(reload.closed)
+                    job = partial(reload.run, self._context, self._machine.clock.wall_ms(), directory.jobs.advance)
+                    self.run_in_thread(directory, job, partial(self._reloaded, key, reload))
+        if self._is_retry_due:
             self._is_retry_due = False
-            self.on_available()
+            self.hooks.on_available()
         yield
 
     def _reloaded(self, key: PartitionKey, reload: Reload) -> None:
@@ -621,6 +610,8 @@ class LogManager:
                 failure.append(error)
             except OSError as error:
                 failure.append(DiskError("use the directory", error, directory.path))
+            finally:
+                directory.jobs.finish()
 
         def finish() -> None:
             if not failure:
@@ -635,6 +626,7 @@ class LogManager:
             if self._loop is not None and directory.failure is None:
                 self.run_in_thread(directory, job, done)
 
+        directory.jobs.submitted += 1
         self._workers[directory].submit(run, finish)
 
 

@@ -142,12 +142,11 @@ class Moves:
 
         def synced() -> None:
             opened.end_flush(flush)
-            if self._logs.on_flushed is not None:
-                self._logs.on_flushed(opened)
+            self._logs.hooks.on_flushed(opened)
             if self._replaced.get(key) is old_path:
                 self.remove_replaced(key)
 
-        self._logs.run_in_thread(move.target, flush.run, synced)
+        self._logs.run_in_thread(move.target, partial(flush.run, move.target.jobs.advance), synced)
 
     def remove_replaced(self, key: PartitionKey) -> None:
         """Delete the old files of a log that has moved, if they are still there."""

@@ -1,8 +1,11 @@
-"""What the work in the background needs from the :class:`~corral.kafka.log.dirs.manager.LogManager`."""
+"""What background work needs from the :class:`~corral.kafka.log.dirs.manager.LogManager`, and its broker."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, Protocol
+
+from corral.kafka.log.config import LONG_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -15,15 +18,44 @@ if TYPE_CHECKING:
     from corral.system.errors import StorageError
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LogHooks:
+    """What the logs tell the rest of their broker, and what they ask it before they remove records."""
+
+    is_known: Callable[[str, int], bool]
+    """Whether the cluster has assigned a partition to this broker, and the settings of its topic are known."""
+    removal_delay_ms: Callable[[PartitionKey], int]
+    """How much longer compaction keeps tombstones and markers, because another replica may lack them."""
+    on_flushed: Callable[[PartitionLog], None]
+    """Called when more of a log may be acknowledged because it is on the disk now."""
+    on_shortened: Callable[[PartitionLog], None]
+    """Called when retention has removed records from the beginning of a log."""
+    on_space: Callable[[], None]
+    """Called when ``full_directories`` has changed."""
+    on_closed: Callable[[PartitionLog], None]
+    """Called when a log must not be used any more because it will be reloaded."""
+    on_available: Callable[[], None]
+    """Called when ``get_or_create`` should be repeated for logs that lacked file descriptors or memory."""
+
+
+NO_BROKER: Final = LogHooks(
+    is_known=lambda _topic, _partition: False,
+    removal_delay_ms=lambda _: LONG_MAX,
+    on_flushed=lambda _: None,
+    on_shortened=lambda _: None,
+    on_space=lambda: None,
+    on_closed=lambda _: None,
+    on_available=lambda: None,
+)
+"""The hooks of logs that are open, but not started. No record may be removed."""
+
+
 class Logs(Protocol):
     """The open logs of a broker, and their directories."""
 
     settings: ManagerSettings
     directories: list[LogDirectory]
-    on_flushed: Callable[[PartitionLog], None] | None
-    on_shortened: Callable[[PartitionLog], None] | None
-    on_space: Callable[[], None] | None
-    removal_delay_ms: Callable[[PartitionKey], int]
+    hooks: LogHooks
 
     def __iter__(self) -> Iterator[tuple[PartitionKey, PartitionLog]]: ...
     def managed(self) -> Iterator[tuple[PartitionKey, PartitionLog]]: ...

@@ -14,6 +14,8 @@ from corral.kafka.log.recovery.loading import LastStop
 from corral.system.errors import DiskError, StorageError
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from corral.kafka.log.context import LogContext
 
 log = logging.getLogger(__name__)
@@ -33,14 +35,19 @@ class Reload:
         closed.truncations += 1
         closed.release()
 
-    def run(self, context: LogContext, now_ms: int) -> None:
+    def run(self, context: LogContext, now_ms: int, progress: Callable[[], None]) -> None:
         """Recover the log. It runs in a thread, and can be repeated. Raises DiskError."""
         closed = self.closed
         last_stop = LastStop(False, closed.synced.recovery_start, closed.start_offset, has_recovery_points=True)
         closed.manifest.save_if_space()
         try:
             opened = PartitionLog.open(
-                closed.directory, closed.config, now_ms=now_ms, context=context, last_stop=last_stop
+                closed.directory,
+                closed.config,
+                now_ms=now_ms,
+                context=context,
+                last_stop=last_stop,
+                progress=lambda _: progress(),
             )
         except DiskError:
             raise

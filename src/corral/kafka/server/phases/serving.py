@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from corral.kafka.controller.channel import ControllerChannel
 from corral.kafka.controller.member import ClusterMember
 from corral.kafka.groups.coordinator import GroupCoordinator
+from corral.kafka.log.dirs.ports import LogHooks
 from corral.kafka.metadata.internal_topics import OFFSETS, fill_in_share_state
 from corral.kafka.metadata.peer_features import NEW_TRANSACTIONS
 from corral.kafka.metadata.znodes import Registration
@@ -126,7 +127,7 @@ def build_serving(context: StartContext, identity: Identity, storage: Storage) -
 
     stalled_disks = StalledDisks(logs, config.storage.log_dir_stall_timeout_ms, context.loop, report_disks)
     stack.callback(stalled_disks.close)
-    logs.on_space = report_disks
+    _start_logs(context, identity, storage, report_disks)
     report_disks()
 
     batch_work = BatchWork(machine)
@@ -224,6 +225,21 @@ def build_serving(context: StartContext, identity: Identity, storage: Storage) -
     )
 
 
+def _start_logs(context: StartContext, identity: Identity, storage: Storage, on_space: Callable[[], None]) -> None:
+    config, replicas = context.config, storage.replicas
+    wait_max_ms, lag_max_ms = config.logs.log_cleaner_replica_wait_max_ms, config.replication.replica_lag_time_max_ms
+    hooks = LogHooks(
+        is_known=storage.ownership.is_known,
+        removal_delay_ms=RemovalDelays(replicas, identity.metadata, context.machine.clock, wait_max_ms, lag_max_ms).of,
+        on_flushed=replicas.log_flushed,
+        on_shortened=replicas.log_shortened,
+        on_space=on_space,
+        on_closed=replicas.log_closed,
+        on_available=storage.role_requests.send,
+    )
+    storage.logs.start(context.loop, hooks)
+
+
 def _make_member(context: StartContext, identity: Identity, storage: Storage, send: Send) -> ClusterMember:
     config, socket_server = context.config, identity.socket_server
     socket_server.advertise(identity.dynamic_configs.current.network.advertised_addresses)
@@ -292,15 +308,13 @@ def _start_repairs(
     context: StartContext, identity: Identity, storage: Storage, id_and_epoch: Callable[[], tuple[int, int]]
 ) -> Recopies:
     """Build what keeps an incomplete log from counting as whole."""
-    config, clock, metadata, replicas = context.config, context.machine.clock, identity.metadata, storage.replicas
+    clock, metadata, replicas = context.machine.clock, identity.metadata, storage.replicas
     summaries = LogSummaries(storage.links, identity.node_id)
     context.stack.callback(summaries.close)
     withdraw_replica = partial(withdraw, storage.links, metadata, id_and_epoch)
     incomplete_leaders = IncompleteLeaders(summaries, metadata, withdraw_replica)
     context.stack.callback(incomplete_leaders.close)
     replicas.on_leadership.append(incomplete_leaders.leadership_changed)
-    wait_max_ms, lag_max_ms = config.logs.log_cleaner_replica_wait_max_ms, config.replication.replica_lag_time_max_ms
-    storage.logs.removal_delay_ms = RemovalDelays(replicas, metadata, clock, wait_max_ms, lag_max_ms).of
     return Recopies(identity.node_id, storage.logs, metadata, summaries, withdraw_replica, clock)
 
 

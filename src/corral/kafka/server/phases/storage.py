@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 
 from corral.kafka.client.authentication import make_authenticator
 from corral.kafka.client.links import Links
+from corral.kafka.log.dirs.manager import LogManager
 from corral.kafka.replication.replicas import Replicas
 from corral.kafka.replication.settings import RACK_AWARE
 from corral.kafka.server.log_ownership import LogOwnership
 from corral.kafka.server.log_reports import RoleRequests, open_logs, repair_log, report_logs
 from corral.kafka.server.restored_metadata import RestoreDetector
-from corral.kafka.server.stalled_disks import WatchedLogs
 from corral.system.net.address import Address
 
 if TYPE_CHECKING:
@@ -36,11 +36,13 @@ log = logging.getLogger(__name__)
 class Storage:
     """The open logs. Their replicas have no roles before the controller speaks to the broker."""
 
-    logs: WatchedLogs
+    logs: LogManager
+    """Their work in the background begins in the next phase."""
     generation: Generation
     replicas: Replicas
     ownership: LogOwnership
     restore_detector: RestoreDetector
+    role_requests: RoleRequests
     tiers: Tiers | None
     links: Links
     """To other brokers. A connection is opened when there is something to send."""
@@ -63,7 +65,7 @@ async def open_storage(context: StartContext, identity: Identity) -> Storage:
         else:
             role_requests.send()
 
-    logs = WatchedLogs(
+    logs = LogManager(
         config.storage.directories,
         config_of=lambda topic: identity.topic_configs[topic],
         on_failure=directory_failed,
@@ -104,22 +106,18 @@ async def open_storage(context: StartContext, identity: Identity) -> Storage:
         zookeeper=zookeeper,
     )
     stack.callback(ownership.close)
-    await ownership.start(machine)
-    tiers = await _start_tiers(context, identity, logs, replicas)
+    await ownership.start(machine, role_requests.send)
+    tiers = await _start_tiers(context, identity, logs, replicas, ownership)
 
-    logs.on_flushed = replicas.log_flushed
-    logs.on_shortened = replicas.log_shortened
-    logs.on_closed = replicas.log_closed
-    logs.on_available = role_requests.send
     logs.settings = identity.dynamic_configs.current.logs
     logs.cordoned = identity.dynamic_configs.current.storage.cordoned
-    logs.start(context.loop)
     return Storage(
         logs=logs,
         generation=generation,
         replicas=replicas,
         ownership=ownership,
         restore_detector=restore_detector,
+        role_requests=role_requests,
         tiers=tiers,
         links=links,
         authenticator=authenticator,
@@ -144,7 +142,7 @@ def _make_links(context: StartContext, identity: Identity, authenticator: Authen
 
 
 async def _start_tiers(
-    context: StartContext, identity: Identity, logs: WatchedLogs, replicas: Replicas
+    context: StartContext, identity: Identity, logs: LogManager, replicas: Replicas, ownership: LogOwnership
 ) -> Tiers | None:
     if not context.config.tiers.remote_log_storage_system_enable:
         if any(opened.config.remote_storage_enable for _, opened in logs):
@@ -166,7 +164,7 @@ async def _start_tiers(
         partial(_describe_topic, identity),
     )
     context.stack.push_async_callback(tiers.stop)
-    await tiers.start(logs, context.zookeeper)
+    await tiers.start(logs, context.zookeeper, ownership.is_known)
     return tiers
 
 

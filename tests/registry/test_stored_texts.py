@@ -62,6 +62,18 @@ async def test_an_import_keeps_the_text_of_a_release(case):
     assert (await registry.register("s", case["type"], text, id=7)).schema.definition.text == text
 
 
+async def test_features_of_a_language_do_not_take_the_other_features_away():
+    """A release stored all features as one option."""
+    head = 'edition = "2023"; import "google/protobuf/java_features.proto";'
+    body = "message M { M next = 1; int32 a = 2; }"
+    stored = f"{head} option features = {{ message_encoding: DELIMITED [pb.java] {{ large_enum: true }} }}; {body}"
+    assert make_protobuf({"a": stored}, "", None).decode(b"\x0b\x10\5\x0c", (0,)) == {"next": {"a": 5}}
+    registry = MemoryRegistry()
+    registry.plant("s", "PROTOBUF", stored)
+    sent = f"{head} option features.(pb.java).large_enum = true; option features.message_encoding = DELIMITED; {body}"
+    assert (await registry.register("s", "PROTOBUF", sent)).number == 1
+
+
 async def test_each_spelling_gets_its_own_text_in_a_new_subject():
     """Otherwise Confluent's registry would not find it by that spelling."""
     registry = MemoryRegistry()

@@ -3,10 +3,12 @@
 import json
 
 import pytest
+from google.protobuf.descriptor_pb2 import FileDescriptorSet
 
 from corral.schemas.collection import Schemas
 from corral.schemas.encoding import Encoder
-from corral.schemas.kinds import SchemaError, make_schema
+from corral.schemas.kinds import SchemaError, make_protobuf_of_descriptors, make_schema
+from corral.schemas.protobuf_linking import Linker
 from tests.support.schema_registry import json_server
 
 NESTED = """
@@ -64,6 +66,16 @@ def test_the_records_of_releases_are_read_by_an_option(registry, monkeypatch):
     monkeypatch.setenv("CORRAL_PROTOBUF_INDEXES", "old")
     with pytest.raises(SchemaError, match="java or protoc"):
         read(Schemas(registry), framed(1, 2))
+
+
+def test_a_descriptor_set_counts_as_protoc_does_and_warns(registry, caplog, monkeypatch):
+    compiled = FileDescriptorSet(file=[Linker({}).link("a", WITH_ENTRY).descriptor]).SerializeToString()
+    given = Encoder(make_protobuf_of_descriptors(compiled, ""))
+    assert read(Schemas(), framed(2, 2), given) == REFUND
+    assert "is read as shop.Order.Refunded. Java means shop.Order.Cancelled" in caplog.text
+    assert read(Schemas(registry), framed(1, 1), given) == REFUND
+    monkeypatch.setenv("CORRAL_PROTOBUF_INDEXES", "java")
+    assert read(Schemas(), framed(1, 1), Encoder(make_protobuf_of_descriptors(compiled, ""))) == REFUND
 
 
 def test_without_the_stored_text_the_fields_of_a_record_can_decide(caplog):

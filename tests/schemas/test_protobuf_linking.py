@@ -1,13 +1,16 @@
 """The linker's descriptors are protoc's, and it takes what only Confluent's registry takes."""
 
+import contextlib
 import random
+import re
 from pathlib import Path
 
 import pytest
 from google.protobuf import descriptor_pb2, message_factory
 from grpc_tools import protoc
 
-from corral.schemas.kinds import SchemaError, make_schema
+from corral.schemas import protobuf_linking
+from corral.schemas.kinds import SchemaError, make_protobuf, make_schema
 from corral.schemas.protobuf_linking import Linker, messages_of
 from tests.support.random_schema_texts import protobuf_text
 
@@ -61,6 +64,48 @@ def test_a_changed_indirect_import_is_linked_again():
     assert [each.imports["b"].messages[".B"].field[0].type for each in (first, second)] == [11, 14]
 
 
+def test_a_type_that_many_imports_lack_is_searched_once_in_each(monkeypatch):
+    files = {f"f{number}": f'import "gone"; message F{number} {{ optional Gone g = 1; }}' for number in range(6)}
+    texts, parse = [], protobuf_linking.parse_proto
+    monkeypatch.setattr(protobuf_linking, "parse_proto", lambda text, **more: texts.append(text) or parse(text, **more))
+    with pytest.raises(SchemaError, match='f0: "Gone" is not defined in F0; gone: File not found'):
+        make_protobuf({"a": 'import "f0";', **files}, "", None)
+    assert [texts.count(text) for text in files.values()] == [1] * 6
+
+
+def test_a_folder_may_have_copies_of_built_in_files_and_comments_in_latin_1(tmp_path):
+    files = {
+        "google/type/money.proto": "package google.type; message Money { optional int32 cents = 9; } // \xa3",
+        "io/confluent/meta.proto": 'package confluent; import "google/protobuf/descriptor.proto";'
+        "extend google.protobuf.FieldOptions { optional string field_meta = 1088; }",
+    }
+    for name, text in files.items():
+        (tmp_path / name).parent.mkdir(parents=True)
+        (tmp_path / name).write_text(text, "latin-1")
+    text = "".join(f'import "{name}";' for name in files)
+    text += 'message M { optional google.type.Money m = 1 [(confluent.field_meta) = "x"]; }'
+    assert make_schema("protobuf", text, imports=tmp_path).decode(b"\x0a\2\x48\5", (0,)) == {"m": {"cents": 5}}
+
+
+def test_a_default_may_be_out_of_range():
+    text = "message M { optional float a = 1 [default = -1e39]; optional double b = 2 [default = 1e-999]; }"
+    fields = Linker({}).link("a", text).make_pool().FindMessageTypeByName("M").fields
+    assert [field.default_value for field in fields] == [float("-inf"), 0]
+
+
+@pytest.mark.parametrize("count", [200, pytest.param(5000, marks=pytest.mark.soak)])
+def test_a_damaged_text_is_linked_or_refused(count):
+    linked = 0
+    for seed in range(count):
+        rng = random.Random(seed)
+        tokens = re.findall(r"\w+|\s+|.", rng.choice((ODD, EDITION)))
+        place = rng.randrange(len(tokens))
+        tokens[place : place + rng.choice((0, 1, 1, 3, 999))] = rng.choices(tokens, k=rng.randrange(3))
+        with contextlib.suppress(SchemaError):
+            linked += bool(make_schema("protobuf", "".join(tokens)).messages)
+    assert 0 < linked < count
+
+
 @pytest.mark.parametrize(
     ("text", "message"),
     [
@@ -68,6 +113,7 @@ def test_a_changed_indirect_import_is_linked_again():
         ("message M { int32 a = 1; }", 'expected "optional"'),
         ("message M { optional int32 a = 99999999999; }", "an integer of 32 bits"),
         ('option a = "open', "the text ends"),
+        ('edition = "2023"; option features.message_encoding = DELIMTED;', "DELIMTED} is not known"),
         ("/* open", "expected a statement"),
         ("message M {" * 100, "nested deeper"),
         ('import "x.proto"; message M { optional X x = 1; }', '"X" is not defined in M; x.proto: File not found'),

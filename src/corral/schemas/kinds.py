@@ -14,7 +14,7 @@ from corral.schemas.avro_source import define_at_first_use, without_comments
 from corral.schemas.avro_values import to_avro
 from corral.schemas.json_values import to_json
 from corral.schemas.protobuf_imports import read_imports
-from corral.schemas.protobuf_indexes import Locator, list_messages
+from corral.schemas.protobuf_indexes import Locator, list_messages, without_entries
 from corral.schemas.protobuf_values import View, from_dict, to_dict
 from corral.system.documents import parse_json
 from corral.system.extras import install_hint
@@ -145,7 +145,7 @@ def make_protobuf(files: dict[str, str], wanted: str, imports: Path | None, view
     try:
         texts = dict(files)
         if imports is not None:
-            texts = read_imports(files[main], [imports]) | texts
+            texts = read_imports(files[main], [imports], is_for_registry=False) | texts
         file = Linker(texts).link(main, files[main])
         pool = file.make_pool()
     except (OSError, ValueError, RecursionError) as error:
@@ -177,11 +177,18 @@ def make_protobuf_of_descriptors(compiled: bytes, wanted: str, view: View = View
     by_path = list_messages(
         next((each for each in files if name in [one.name for one in each.message_type]), files[-1])
     )
-    return _protobuf_schema(pool, by_path, by_path, wanted, view)
+    # Descriptors go with generated classes, whose serializers count as protoc does unless they normalize.
+    return _protobuf_schema(pool, without_entries(by_path), by_path, wanted, view, prefers_protoc=True)
 
 
 def _protobuf_schema(
-    pool: Any, by_path: dict[tuple[int, ...], str], of_protoc: dict[tuple[int, ...], str], wanted: str, view: View
+    pool: Any,
+    by_path: dict[tuple[int, ...], str],
+    of_protoc: dict[tuple[int, ...], str],
+    wanted: str,
+    view: View,
+    *,
+    prefers_protoc: bool = False,
 ) -> Schema:
     from google.protobuf import message_factory, unknown_fields
     from google.protobuf.message import DecodeError
@@ -219,7 +226,7 @@ def _protobuf_schema(
             return False
 
     try:
-        locator = None if wanted else Locator(by_path, of_protoc, fits)
+        locator = None if wanted else Locator(by_path, of_protoc, fits, prefers_protoc=prefers_protoc)
     except ValueError as error:
         raise SchemaError(str(error)) from None
     return Schema("Protobuf", decode, encode, {name: path for path, name in by_path.items()}, locator=locator)

@@ -5,7 +5,10 @@ The messages that maps and groups imply come after the declared ones, so a messa
 
 from __future__ import annotations
 
+import array
 import contextlib
+import math
+from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from google.protobuf import descriptor_pb2, text_encoding, text_format
@@ -13,7 +16,7 @@ from google.protobuf import descriptor_pb2, text_encoding, text_format
 from corral.schemas import protobuf_syntax as syntax
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Iterator
 
 _Field: Final = descriptor_pb2.FieldDescriptorProto
 SCALARS: Final = {
@@ -176,6 +179,8 @@ class Builder:
             if kind in SCALARS and kind != "string" and value != "-0":
                 with contextlib.suppress(ValueError):
                     field.default_value = str(syntax.parse_integer(value))
+            if kind in ("float", "double"):
+                field.default_value = _within_range(field.default_value, kind)
         return True
 
     def _enum(self, enum: Any, tree: syntax.Enum, name: str) -> None:
@@ -199,12 +204,34 @@ class Builder:
 
     def _options(self, owner: Any, name: str, options: Iterable[syntax.Option]) -> None:
         self._names.count(name)
-        for option in options:
-            if not option.is_custom and (option.path[0] != "features" or self._tree.edition):
+        for option in (part for each in options for part in _split_features(each)):
+            is_feature = option.path[0] == "features"
+            if not option.is_custom and (self._tree.edition or not is_feature):
                 with contextlib.suppress(text_format.ParseError, ValueError):
                     owner.options.MergeFrom(text_format.Merge(option_text(option), type(owner.options)()))
                     continue
+                if is_feature:
+                    raise ValueError(f"{option_text(option)[:200]} is not known, and records may depend on it")
             self.open_options.append(OpenOption(owner, self._names.count(name), option))
+
+
+def _split_features(option: syntax.Option) -> Iterator[syntax.Option]:
+    """One option for each feature. Those of a language, such as ``pb.java``, are dropped without the others."""
+    path, value = option
+    if path[0] != "features" or not isinstance(value, dict):
+        yield option
+        return
+    for key, each in value.items():
+        yield from _split_features(syntax.Option((*path, f"({key[1:-1]})" if key[0] == "[" else key), each))
+
+
+def _within_range(number: str, kind: str) -> str:
+    """Infinity or 0 for a default that is too large or too small, as from protoc. The library would refuse it."""
+    with contextlib.suppress(ValueError, ArithmeticError):
+        (rounded,) = array.array(kind[0], [float(number)])
+        if abs(rounded) in (0, math.inf) and rounded != Decimal(number):
+            return repr(rounded)
+    return number
 
 
 def _as_text(value: str) -> str:

@@ -58,26 +58,28 @@ _IMPORT: Final = re.compile(
 """Comments and strings match too, so that nothing inside them is taken for an import."""
 
 
-def own_imports(text: str) -> list[str]:
+def own_imports(text: str, built_in: tuple[str, ...] = _BUILT_IN) -> list[str]:
     """The names that a file imports, without the built-in ones."""
-    return [name for name in _IMPORT.findall(text) if name and not name.startswith(_BUILT_IN)]
+    return [name for name in _IMPORT.findall(text) if name and not name.startswith(built_in)]
 
 
-def read_imports(text: str, folders: Sequence[Path]) -> dict[str, str]:
+def read_imports(text: str, folders: Sequence[Path], *, is_for_registry: bool = True) -> dict[str, str]:
     """The texts of all direct and indirect imports, each after its own. Raises OSError and UnicodeDecodeError.
 
+    Where no registry gets them, copies of Google's files count too, and comments may have any encoding.
     The linker reports missing types, and cycles.
     """
     texts: dict[str, str] = {}
     visited: set[str] = set()
+    built_in, errors = (_BUILT_IN, "strict") if is_for_registry else (tuple(CONFLUENT_FILES), "replace")
 
     def visit(importer: str) -> None:
-        for name in own_imports(importer):
+        for name in own_imports(importer, built_in):
             path = next((folder / name for folder in folders if (folder / name).is_file()), None)
             if path is not None and name not in visited:
                 visited.add(name)
                 data = read_input(path)
-                visit(source := data.decode(json.detect_encoding(data)))
+                visit(source := data.decode(json.detect_encoding(data), errors))
                 texts[name] = source
 
     visit(text)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import os
+from collections import Counter
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 if TYPE_CHECKING:
@@ -41,10 +42,27 @@ def list_messages(
     return names
 
 
+def without_entries(indexes: Mapping[Path, str]) -> dict[Path, str]:
+    """The paths without the gaps that the declared entries of maps leave."""
+    closed: dict[Path, Path] = {(): ()}
+    children: Counter[Path] = Counter()
+    for path in indexes:
+        closed[path] = (*closed[path[:-1]], children[path[:-1]])
+        children[path[:-1]] += 1
+    return {closed[path]: name for path, name in indexes.items()}
+
+
 class Locator:
     """Turns the path in a frame into Java's path. Raises ValueError if the environment names no way of counting."""
 
-    def __init__(self, java: Mapping[Path, str], protoc: Mapping[Path, str], fits: Callable[[bytes, Path], bool]):
+    def __init__(
+        self,
+        java: Mapping[Path, str],
+        protoc: Mapping[Path, str],
+        fits: Callable[[bytes, Path], bool],
+        *,
+        prefers_protoc: bool = False,
+    ) -> None:
         """``fits`` tells whether a message has all fields of some data."""
         counting = os.environ.get(COUNTING_VARIABLE) or None
         if counting not in (None, "java", "protoc"):
@@ -54,6 +72,7 @@ class Locator:
         self._java = java
         self._others = {path: paths[name] for path, name in protoc.items() if paths.get(name, path) != path}
         self._fits = fits
+        self._prefers_protoc = prefers_protoc
         self._reported: set[tuple[Path, Path]] = set()
 
     def is_ambiguous(self, path: Path) -> bool:
@@ -69,8 +88,9 @@ class Locator:
             return other
         if self._counting == "java":
             return path
-        is_other = data is not None and not self._fits(data, path) and self._fits(data, other)
-        chosen = other if is_other else path
+        chosen, second = (other, path) if self._prefers_protoc else (path, other)
+        if data is not None and not self._fits(data, chosen) and self._fits(data, second):
+            chosen = second
         if (path, chosen) not in self._reported:
             self._reported.add((path, chosen))
             log.warning(

@@ -98,7 +98,8 @@ class LinkedFile:
             builder = Builder(parse_proto(text, skips_custom_options=not keeps_options))
             self.descriptor, self.implied, self.text_orders = builder.file, builder.implied, builder.text_orders
             self._open_options = builder.open_options if keeps_options else []
-            if CONFLUENT_META not in builder.file.dependency and name != CONFLUENT_META and _META_OPTION.search(text):
+            has_meta = any(each.endswith(CONFLUENT_META) for each in (name, *builder.file.dependency))
+            if not has_meta and _META_OPTION.search(text):
                 builder.file.dependency.append(CONFLUENT_META)
         file = self.descriptor
         file.name = name
@@ -175,6 +176,8 @@ class Linker:
         self._texts = texts
         self._linked: dict[str, LinkedFile | None] = {}
         self._waiting: set[str] = set()
+        self._unusable: set[str] = set()
+        """What a search could not link. Each such file starts a search itself, so retries would try every order."""
 
     def link(self, name: str, text: str, *, keeps_options: bool = False) -> LinkedFile:
         """Parse a file, and resolve its type names."""
@@ -255,11 +258,15 @@ class Linker:
     def _search(self, file: LinkedFile, name: str, scope: str) -> tuple[str, LinkedFile]:
         """Find a type outside the imports. Confluent's registry takes it from any reference or built-in file."""
         for candidate in (*self._texts, *CONFLUENT_FILES, *GOOGLE_FILES):
-            with contextlib.suppress(ValueError):
-                if (source := self._find(candidate)) and (
-                    full := find_name(name, scope, source.messages) or find_name(name, scope, source.enums)
-                ):
-                    return full, source
+            if candidate in self._waiting or candidate in self._unusable:
+                continue
+            try:
+                source = self._find(candidate)
+            except ValueError:
+                self._unusable.add(candidate)
+                continue
+            if source and (full := find_name(name, scope, source.messages) or find_name(name, scope, source.enums)):
+                return full, source
         hint = "".join(f"; {each}: File not found" for each in file.wanted if each not in file.imports)
         raise ValueError(f'{file.descriptor.name}: "{name}" is not defined in {scope[1:] or "the file"}{hint}')
 

@@ -6,7 +6,7 @@ import base64
 import contextlib
 import functools
 import re
-from collections import ChainMap, Counter
+from collections import ChainMap
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from corral.registry.formats.base import NAMES_MAX, Comparison, Parsed, Problem
@@ -15,7 +15,7 @@ from corral.registry.formats.protobuf_identity import Fingerprints, fingerprints
 from corral.registry.formats.protobuf_normal import normalize_tree
 from corral.registry.formats.protobuf_text import print_file
 from corral.registry.formats.protobuf_tree import oneof_of, scalar_name, tree_of
-from corral.schemas.protobuf_indexes import list_messages
+from corral.schemas.protobuf_indexes import list_messages, without_entries
 from corral.schemas.protobuf_linking import Linker, read_descriptor
 from corral.schemas.protobuf_parser import parse_proto
 
@@ -49,7 +49,8 @@ class ProtobufSchema(Parsed):
         self.messages = ChainMap(*(file.messages for file in reversed(self._files)))
         self.indexes: dict[tuple[int, ...], str] = list_messages(self.file, linked.implied)
         declared = [message for message in self.own.values() if not message.options.map_entry]
-        self.names = [each.name for one in declared for each in one.field if each.type != each.TYPE_GROUP][-NAMES_MAX:]
+        fields = [each for one in declared for each in one.field if each.type != each.TYPE_GROUP]
+        self.names = [each.name for each in (*self.file.enum_type, *declared, *fields)[-NAMES_MAX:]]
         self.size = 10 * len(source.text) + 2 * linked.names.length
         self._field_count = sum(len(message.field) for message in declared)
         self._serialized: str | None = None
@@ -91,8 +92,8 @@ class ProtobufSchema(Parsed):
         if not self._linked.is_source:
             # A descriptor can express what source text cannot, and the text is what Java's clients get.
             self.objection = self.objection or find_objection(Linker(self._imports).link(_MAIN, self.text))
-        _ = self.normalized
-        self._serialized = base64.b64encode(self._complete[1]).decode()
+        serialized, _ = self._complete[1], self.normalized
+        self._serialized = base64.b64encode(serialized).decode()
 
     def is_stored_as(self, stored: Self, *, normalize: bool) -> bool:
         """The stored text must also give each message the index that the client writes."""
@@ -101,7 +102,7 @@ class ProtobufSchema(Parsed):
         if not normalize:
             return self.identity == stored.identity
         # With `normalize`, Java's serializer counts no entries of maps. The clients that send descriptors still do.
-        is_counted_alike = stored.indexes == _without_entries(self.indexes) or (
+        is_counted_alike = stored.indexes == without_entries(self.indexes) or (
             stored.indexes == self.indexes and not self._linked.is_source
         )
         return is_counted_alike and self._complete[0].ordered == stored._complete[0].ordered
@@ -134,16 +135,6 @@ class ProtobufSchema(Parsed):
                 yield from comparison.run(self.own[name], message, name[1:])
             else:
                 yield Problem(name[1:], "MESSAGE_REMOVED", "the reader lacks this message")
-
-
-def _without_entries(indexes: dict[tuple[int, ...], str]) -> dict[tuple[int, ...], str]:
-    """The paths without the gaps that the declared entries of maps leave."""
-    closed: dict[tuple[int, ...], tuple[int, ...]] = {(): ()}
-    children: Counter[tuple[int, ...]] = Counter()
-    for path in indexes:
-        closed[path] = (*closed[path[:-1]], children[path[:-1]])
-        children[path[:-1]] += 1
-    return {closed[path]: name for path, name in indexes.items()}
 
 
 class _Messages(Comparison[Any]):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 import itertools
 import math
 import re
@@ -113,7 +112,7 @@ class _Normalizer:
         for name, group in itertools.groupby(named, key=lambda each: each[0]):
             parts, field = [option for _, option in group], self._extensions.get(f".{name}")
             if field is not None and field.label != field.LABEL_REPEATED:
-                parts = [functools.reduce(_merged, parts)]
+                parts = [_merged(parts)]
             result += (Option(path, self._top_value(value, scope)) for path, value in parts)
         return result
 
@@ -144,20 +143,23 @@ class _Normalizer:
         return dict(sorted(members.items()))
 
 
-def _merged(earlier: Option, later: Option) -> Option:
-    if not (isinstance(earlier.value, dict) and isinstance(later.value, dict)):
-        return later
-    return later._replace(value=_merged_members(earlier.value, later.value))
-
-
-def _merged_members(earlier: dict[str, syntax.Value], later: dict[str, syntax.Value]) -> dict[str, syntax.Value]:
-    for key, value in later.items():
-        if key in earlier:
-            items = (each for part in (earlier[key], value) for each in (part if isinstance(part, list) else [part]))
-            earlier[key] = list({repr(each): each for each in items}.values())
+def _merged(parts: list[Option]) -> Option:
+    """The last option. A message gets the members of the messages before it."""
+    members: dict[str, list[syntax.Value]] = {}
+    for _, value in parts:
+        if isinstance(value, dict):
+            for key, each in value.items():
+                members.setdefault(key, []).append(each)
         else:
-            earlier[key] = value
-    return earlier
+            members.clear()
+    return parts[-1]._replace(value={key: _joined(members[key]) for key in members} or parts[-1].value)
+
+
+def _joined(values: list[syntax.Value]) -> syntax.Value:
+    if len(values) == 1:
+        return values[0]
+    items = (each for value in values for each in (value if isinstance(value, list) else [value]))
+    return list({repr(each): each for each in items}.values())
 
 
 def _number(word: Word) -> Word:

@@ -14,7 +14,7 @@ link() {
   ln -s /opt/corral/entrypoint.py "$1"
 }
 
-chmod 755 /opt/corral/entrypoint.py
+chmod 755 /opt/corral/entrypoint.py /opt/corral/limit-stop.sh
 for tool in kafka-topics kafka-broker-api-versions kafka-cluster kafka-metadata-quorum; do
   link "/usr/bin/$tool"
   for directory in /usr/bin /opt/kafka/bin /opt/bitnami/kafka/bin; do

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from kazoo.client import KazooClient
 
 HERE: Final = Path(__file__).resolve().parent
-LONG: Final = re.compile("applications|broker|crosscheck|datadir|ensembles|install|kafka|spark")
+LONG: Final = re.compile("applications|broker|crosscheck|datadir|ensembles|image|install|kafka|spark")
 """Files that begin first, so that several processes end at about the same time."""
 LONG_ELSEWHERE: Final = re.compile(
     "simulation|test_docs_|test_life|test_limits|damage|test_tasks|sharing|ensemble|faults|model|move|connecting|processes|disks|released"

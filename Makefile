@@ -19,7 +19,7 @@ export PYTHONDONTWRITEBYTECODE =
 # The first seed for `make soak`, different each time.
 SEED ?= $(shell date +%s)
 
-.PHONY: run demo test without-c check sanitize sanitize-threads slow control soak coverage endure bench cross arm wheels clean
+.PHONY: run demo test without-c check sanitize sanitize-threads slow control soak coverage endure kubernetes bench cross arm wheels clean
 
 run: $(INSTALLED)
 	@$(BIN)/corral broker --free-ports --console-port 8090 --registry-port 8081 --data-dir $(DATA) $(if $(PORT),--zookeeper-port $(PORT)) || { status=$$?; \
@@ -79,6 +79,11 @@ coverage: $(READY)
 
 endure: $(READY)
 	ENSEMBLE_MINUTES=$(MINUTES) $(BIN)/pytest -s -m interop tests/interop/zookeeper/test_real_ensembles.py tests/interop/kafka/test_real_brokers.py $(ARGS)
+
+# As root. ARGS=--help lists the steps.
+kubernetes: $(TESTABLE)
+	tools/peers.sh --kubernetes
+	$(BIN)/python -m tools.kubernetes $(ARGS)
 
 bench: $(READY)
 	$(BIN)/python -m bench $(ARGS)

@@ -49,6 +49,12 @@ def test_another_spelling_of_avro_is_the_same():
     assert is_same(source.find(1), source, target.find(1), target)
 
 
+def test_a_normalized_protobuf_text_may_spell_out_its_json_names():
+    bodies = ('int32 a = 1 [json_name = "a"]; int32 b = 2;', "int32 b = 2; int32 a = 1;")
+    source, target = (with_schema("PROTOBUF", f'syntax = "proto3"; message M {{ {body} }}') for body in bodies)
+    assert is_same(source.find(1), source, target.find(1), target)
+
+
 def test_an_id_with_two_schemas_is_neither():
     source = with_schema("AVRO", '"long"')
     target = registry(("s", 1, {"id": 1, "schema": '"long"'}), ("t", 1, {"id": 1, "schema": '"int"'}))

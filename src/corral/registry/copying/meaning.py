@@ -60,7 +60,9 @@ def _has_same_text(ours: Known, source: Schemas, theirs: Known, target: Schemas)
         )
     except (RegistryError, ImportError):
         return False
-    return one.indexes == other.indexes and (one.identity == other.identity or one.normalized == other.normalized)
+    return one.indexes == other.indexes and (
+        one.identity == other.identity or one.normalized == other.normalized or one.is_stored_as(other, normalize=True)
+    )
 
 
 def _plain(schema: Known) -> object:

@@ -18,6 +18,7 @@ import pytest
 
 from corral.cli.servers.control import print_status, start_program, stop_program
 from corral.ops.processes.background import Program
+from corral.ops.processes.changes import _code_changed_ns
 from corral.ops.processes.pidfile import PidFile
 from corral.ops.processes.programs import program_of
 from corral.ops.processes.server_arguments import ServerArguments
@@ -287,10 +288,17 @@ def test_a_suspended_server_is_stopped(make: Make) -> None:
     assert stop_program(program.pid_file, 60) == 0
 
 
-@pytest.mark.parametrize("changed", ["zoo.cfg", "keys.pem"])
-def test_the_start_is_reported_until_a_file_changes(make: Make, tmp_path: Path, changed: str) -> None:
-    (tmp_path / "keys.pem").touch()
-    (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\nssl.keyStore.location={tmp_path}/keys.pem\n")
+@pytest.mark.parametrize("changed", ["zoo.cfg", "keys.pem", "secrets", "jaas.conf", "code/module.py"])
+def test_the_start_is_reported_until_a_file_changes(
+    make: Make, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, changed: str
+) -> None:
+    (tmp_path / "code").mkdir()
+    for name in ("keys.pem", "secrets", "jaas.conf", "code/module.py"):
+        (tmp_path / name).touch()
+    monkeypatch.setattr("corral.version.__file__", str(tmp_path / "code/version.py"))
+    monkeypatch.setenv("KAFKA_OPTS", f"-Djava.security.auth.login.config={tmp_path}/jaas.conf")
+    settings = f"ssl.keyStore.location={tmp_path}/keys.pem\npassword=${{file:{tmp_path}/secrets:key}}\n"
+    (tmp_path / "zoo.cfg").write_text(f"dataDir={tmp_path}\n{settings}")
     program = replace(make(), configuration=tmp_path / "zoo.cfg")
     assert program.status().started_ns is None
     assert start_program(program) == 0
@@ -304,6 +312,7 @@ def test_the_start_is_reported_until_a_file_changes(make: Make, tmp_path: Path, 
     assert program.status().started_ns == program.pid_file.path.stat().st_mtime_ns
     wait_until(lambda: is_newer(tmp_path / changed, program.pid_file.path), "the change is later")
     os.utime(tmp_path / changed, (0, 0))
+    _code_changed_ns.cache_clear()
     assert program.status().started_ns is None
 
 

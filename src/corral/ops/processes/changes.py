@@ -3,28 +3,49 @@
 from __future__ import annotations
 
 import os
+import re
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from corral import version
 from corral.system.settings.errors import ConfigError
-from corral.system.settings.sources import entries_of_file
+from corral.system.settings.sources import FLAG_VARIABLES, entries_of_file, entries_of_flags
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from corral.ops.processes.pidfile import PidFile
+
+_PATH: Final = re.compile(r"""/[^\s"',:;}]+""")
+"""A path within a value, as in ``${file:/etc/secrets:key}`` or in a JAAS line."""
 
 
 def current_start_ns(pid_file: PidFile, configuration: Path) -> int | None:
-    """When the process was started; None if that is not known, or if a file has changed since.
-
-    The files are Corral itself, the configuration, and those that it names, such as key stores.
-    """
+    """When the process was started; None if that is not known, or if a file has changed since."""
     with suppress(OSError, ConfigError):
         started_ns = pid_file.path.stat().st_mtime_ns
-        named = [entry.text.strip() for entry in entries_of_file(configuration)]
-        files = [version.__file__, str(configuration), *filter(os.path.isfile, named)]
-        # Unlike mtime, ctime also shows a copy that keeps the date. A link may have been given a new target.
-        if all(max(Path(file).stat().st_ctime_ns, os.lstat(file).st_ctime_ns) < started_ns for file in files):
+        code_ns = _code_changed_ns(Path(version.__file__).parent)
+        if max(code_ns, *map(_changed_ns, _files_of(configuration))) < started_ns:
             return started_ns
     return None
+
+
+def _files_of(configuration: Path) -> Iterator[str]:
+    """The configuration, and the files that it or the JVM's options name, such as key stores."""
+    yield str(configuration)
+    for entry in (*entries_of_file(configuration), *entries_of_flags(os.environ, (*FLAG_VARIABLES, "KAFKA_OPTS"))):
+        yield from filter(os.path.isfile, (entry.text.strip(), *_PATH.findall(entry.text)))
+
+
+@cache
+def _code_changed_ns(package: Path) -> int:
+    """The last change of any module, because an update of a checkout replaces only some."""
+    files = (f"{directory}/{name}" for directory, _, names in os.walk(package) for name in names)
+    return max((os.lstat(file).st_ctime_ns for file in files if file.endswith((".py", ".so"))), default=0)
+
+
+def _changed_ns(file: str) -> int:
+    """Unlike mtime, ctime also shows a copy that keeps the date. A link may have been given a new target."""
+    return max(Path(file).stat().st_ctime_ns, os.lstat(file).st_ctime_ns)

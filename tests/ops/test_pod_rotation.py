@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 
 from corral.ops.container import volumes
-from corral.ops.pods import rollout
+from corral.ops.pods import rollout, upgrade
 from corral.ops.pods.api import KubernetesApi, StatefulSet, _pod_of
 from corral.ops.pods.certificates import check_certificate
 from corral.ops.pods.credentials import PARTS, Credentials
@@ -105,6 +105,27 @@ def test_a_pod_follows_its_secret_unless_that_is_another_one(name, days, is_held
     copy = certificate_step(Credentials(SECURED, NOTHING | {TLS: certificate("a", days)}), "own").copy
     secrets = NOTHING | {TLS: certificate("b"), TLS_IN_USE: copy}
     assert Credentials(SECURED | {"CORRAL_OWN_TLS_SECRET": name}, secrets).holds_certificates == is_held
+
+
+def test_an_upgrade_that_looks_like_an_install_waits_for_the_restarts_of_a_new_ca(monkeypatch):
+    old = certificate_step(Credentials(SECURED, NOTHING | {TLS: certificate("a")}), "old").copy
+    stored = {"new": certificate("b"), "shop-tls-in-use": old}
+
+    def change(name, _, changes):
+        stored[name] = {key: text for key, text in (stored[name] | changes).items() if text is not None}
+
+    api = mock.Mock(KubernetesApi, change_secret=change, secret=lambda name: (dict(stored[name]), "1"))
+    pods = mock.Mock(components=["ensemble"], hold_idle_pods=list, wait=lambda limit_s=3600: limit_s >= 3600)
+    monkeypatch.setattr(upgrade, "_INSTALL_S", 0)
+    monkeypatch.setattr(upgrade, "KubernetesApi", lambda _: api)
+    monkeypatch.setattr(upgrade, "Rollout", lambda *_: pods)
+    monkeypatch.setattr(upgrade, "check_certificate", lambda *_: None)
+    environment = {"CORRAL_SECURITY_PROTOCOL": "SSL", "CORRAL_RELEASE": "shop", "CORRAL_DOMAIN": "d"}
+    environment |= {"CORRAL_TLS_SECRET": "new", "CORRAL_OWN_TLS_SECRET": "new"}
+    upgrade.Upgrade(environment, print).after(0, balances=False, is_install=True, apply_arguments=())
+    assert pods.restart.call_count >= 3
+    assert stored["shop-tls-in-use"].keys() == old.keys()
+    assert stored["shop-tls-in-use"]["ca.crt"] == stored["new"]["ca.crt"]
 
 
 def test_the_copy_of_an_earlier_cluster_does_not_count():

@@ -121,6 +121,8 @@ class Upgrade:
             # This step needs no running server, and its restart can be the one that Helm has begun.
             self._take_step(TLS_IN_USE, self._certificate_step())
         self._begin_restarts()
+        # Under `helm template`, as in Argo CD, each upgrade looks like an install. A rotation must not end halfway.
+        may_leave = may_leave and not self._restarts
         if not self._rollout.wait(_INSTALL_S * timeouts.scale() if may_leave else ROLLOUT_S):
             if not may_leave:
                 raise FinalError("gave up waiting for the pods")

@@ -6,6 +6,7 @@
 import json
 import logging
 import os
+import re
 from collections import Counter
 from contextlib import ExitStack, closing
 from dataclasses import replace
@@ -16,9 +17,12 @@ from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
 from corral.cli.replicator.verify import verify_task
+from corral.kafka.admin.cluster import describe_topics
 from corral.mysql.checks.task import check_task
 from corral.mysql.errors import ReplicationError
 from corral.mysql.settings import Topics, read_task
+from corral.mysql.sinks import topic_sink
+from corral.mysql.sinks.database.ownership import InspectionTimer
 from corral.mysql.source.database import Source
 from corral.mysql.source.start_position import read_position
 from corral.testing import Broker
@@ -107,6 +111,32 @@ class Shop(Task):
         with closing(Source(address(self.source))) as source:
             return source.position().gtids
 
+    def own_position(self):
+        ((text,),) = self.target.run(f"SELECT position FROM corral_replicator.tasks WHERE name = '{self.name}'")
+        return read_position(json.loads(text)["gtids"])
+
+    def wait_for_next_second(self):
+        """The times of a table are whole seconds."""
+        is_later = f"SELECT 1 FROM corral_replicator.tasks WHERE name = '{self.name}' AND NOW() > changed"
+        wait_until(lambda: self.target.run(is_later))
+
+    def logs(self, caplog, text):
+        """Run until the log has a text."""
+        caplog.clear()
+        with caplog.at_level(logging.INFO), self:
+            self.wait(lambda: text in caplog.text)
+            self.catch_up()
+
+    def count(self, table="t"):
+        return self.tamper(f"SELECT COUNT(*) FROM {table}")[0][0]
+
+    def merge(self, *statements, suffix="b"):
+        """A second task, which copies another database into the tables of this one."""
+        other = Shop(self.source, self.target, f"{self.name}{suffix}", statements)
+        other.select(renamed={other.name: self.name})
+        other.change(first_copy=False)
+        return other
+
     def errors(self):
         return " ".join(finding.problem for finding in check_task(self.settings) if finding.is_error)
 
@@ -167,18 +197,159 @@ def test_a_table_that_is_emptied_right_before_a_conflict_gets_a_snapshot(shop, m
     task.copy()
 
 
-def test_an_archive_is_accepted_once(shop, caplog):
-    caplog.set_level(logging.INFO)
-    task = shop(*KEYED, pair=(MYSQL, MARIADB))
+@pytest.mark.parametrize("pair", [(MYSQL, MARIADB), (MARIADB, MYSQL)], ids=["mariadb", "mysql"])
+def test_a_target_that_differs_on_purpose_only_gets_warnings(shop, caplog, monkeypatch, pair):
+    monkeypatch.setattr("corral.mysql.sinks.database.ownership._INSPECTION_S", 0)
+    warning = "1 rows are missing (`id` = 2), 1 rows are only at the target (`id` = 1): unless"
+    task = shop(*KEYED, pair=pair)
     task.copy()
     task.write("SET sql_log_bin = 0", "DELETE FROM t WHERE id = 1")
-    task.tamper("OPTIMIZE TABLE t")
-    task.stops("1 rows are only at the target.* as in an archive, `task rewind`")
-    with task.starting_at(read_position(task.position())):
-        task.catch_up()
-    task.tamper("OPTIMIZE TABLE t")
+    task.tamper("DELETE FROM t WHERE id = 2", "OPTIMIZE TABLE t")
+    task.logs(caplog, warning)
+    caplog.clear()
     with task:
-        task.wait(lambda: "has the rows of the source" in caplog.text)
+        task.write("INSERT INTO t (id) VALUES (4)")
+        task.catch_up()
+        task.tamper("OPTIMIZE TABLE t")
+        task.wait(lambda: warning in caplog.text)
+        task.catch_up()
+    task.notes = Memory()
+    task.logs(caplog, warning)
+    task.wait_for_next_second()
+    task.tamper("ALTER TABLE t ADD own INT, ALGORITHM = COPY")
+    task.logs(caplog, warning)
+    assert not task.errors()
+
+
+def test_a_failover_to_a_node_with_the_same_server_id_is_no_reload(shop, caplog):
+    task = shop(*KEYLESS)
+    task.copy()
+    task.wait_for_next_second()
+    task.tamper("TRUNCATE t", KEYLESS[1])
+    assert "loaded again" in task.errors()
+    marks = "UPDATE corral_replicator.marks SET mark = JSON_SET(mark, '$.identity[3]', 'other:3306')"
+    task.tamper(f"{marks} WHERE task = '{task.name}'")
+    task.logs(caplog, "has the rows of the source")
+
+
+def test_a_table_with_a_key_that_has_got_rows_is_compared(shop, caplog):
+    task = shop(*KEYED, "INSERT INTO t SELECT seq, 0 FROM seq_10_to_20")
+    task.copy()
+
+    def rebuild(*statements):
+        task.wait_for_next_second()
+        task.tamper("OPTIMIZE TABLE t", *statements)
+
+    rebuild("DELETE FROM t WHERE id = 1", "INSERT INTO t (id) VALUES (1)")
+    task.logs(caplog, "has the rows of the source")
+    rebuild("DELETE FROM t WHERE id = 1", "INSERT INTO t SELECT -CAST(seq AS SIGNED), 0 FROM seq_1_to_7000")
+    task.stops("1 rows are missing .* only at the target.* as in an archive, `task rewind`")
+    with task.starting_at(task.own_position()):
+        task.catch_up()
+    rebuild("DELETE FROM t WHERE id = 2")
+    task.logs(caplog, "apart from intended differences")
+    rebuild("UPDATE t SET v = 7 WHERE id = 20")
+    task.stops(r"not a copy: 1 rows are changed \(`id` = 20\):")
+
+
+def test_a_rewind_does_not_end_the_comparison_of_a_reloaded_table(shop):
+    task = shop(*KEYED)
+    task.copy()
+    task.write("UPDATE t SET v = 1", "INSERT INTO t VALUES (4, 2)", "UPDATE t SET v = 2")
+    task.wait_for_next_second()
+    task.tamper("TRUNCATE t", "INSERT INTO t VALUES (1, 2), (2, 2), (3, 2), (4, 2)")
+    task.stops("changed by others")
+    task.starting_at(read_position(task.position())).stops("3 rows are changed")
+
+
+def test_a_truncate_that_the_task_writes_after_stops_it(shop, monkeypatch):
+    is_due = []
+    monkeypatch.setattr(InspectionTimer, "run_if_due", lambda _, inspect: is_due and inspect())
+    task = shop(*KEYED)
+    task.copy()
+    with task:
+        task.tamper("TRUNCATE t")
+        task.write("INSERT INTO t (id) VALUES (4)")
+        task.catch_up()
+        is_due.append(True)
+        with pytest.raises(ReplicationError, match="3 rows are missing"):
+            task.wait(lambda: False)
+
+
+def test_an_emptied_table_gets_its_snapshot_after_a_skip(shop):
+    task = shop(*KEYED, "CREATE TABLE b LIKE t")
+    task.copy()
+    task.tamper("DELETE FROM t")
+    task.write("INSERT INTO b (id) VALUES (1)")
+    task.skipping().copy()
+    assert task.count("b") == 0
+
+
+@pytest.mark.parametrize("key", ["PRIMARY KEY", ""], ids=["keyed", "keyless"])
+def test_a_task_stops_when_another_has_filled_their_emptied_table(shop, caplog, key):
+    table = f"CREATE TABLE t (id INT {key})"
+    first = shop(table, "INSERT INTO t VALUES (1), (2), (3)")
+    first.copy()
+    second = first.merge(table)
+    with second:
+        second.write("INSERT INTO t VALUES (7)")
+        second.catch_up()
+    first.tamper("OPTIMIZE TABLE t")
+    first.logs(caplog, "has the rows of the source")
+    first.tamper("DELETE FROM t")
+    first.copy()
+    second.stops("another task that writes to it has found it empty, and it is not a copy")
+    assert "is not a copy" in second.errors()
+    # The second task has not begun again. So its mark no longer excuses rows that only the target has.
+    third = first.merge(table, "INSERT INTO t VALUES (8)", suffix="c")
+    third.change(first_copy=True)
+    first.tamper("DELETE FROM t")
+    with third:
+        third.catch_up()
+    third.notes = Memory()
+    third.wait_for_next_second()
+    first.tamper("INSERT INTO t VALUES (9)")
+    third.stops("is not a copy")
+
+
+def test_the_last_delete_of_one_task_does_not_disturb_the_other(shop, caplog):
+    first = shop(KEYED[0])
+    first.copy()
+    second = first.merge(KEYED[0])
+    for change, text in ("INSERT INTO t (id) VALUES (7)", "continues"), ("DELETE FROM t", "has the rows"):
+        with second:
+            second.write(change)
+            second.catch_up()
+        first.logs(caplog, text)
+    assert "snapshot" not in caplog.text
+
+
+def test_a_user_who_may_not_create_the_new_tables_continues(shop, caplog):
+    task = shop(*KEYED, pair=(MYSQL, MARIADB))
+    task.copy()
+    own = [f"corral_replicator.{each}" for each in ("tasks", "copies", "prepared", "binlogs", "selections")]
+    task.target.run(
+        "DROP TABLE corral_replicator.origins, corral_replicator.marks",
+        f"CREATE USER {task.name} IDENTIFIED BY '{PASSWORD}'",
+        *(f"GRANT ALL ON {each} TO {task.name}" for each in (f"{task.name}.*", *own)),
+    )
+    task.change(target=replace(task.settings.target, user=task.name))
+    task.write("INSERT INTO t (id) VALUES (4)", "ALTER TABLE t MODIFY v VARCHAR(9)", "CREATE TABLE b SELECT 1 AS id")
+    task.copy("b")
+    assert task.is_same()
+    assert task.verify() == []
+    task.target.run(re.search(r"GRANT .*(?=, and start)", caplog.text)[0])
+    task.copy()
+    assert len(task.target.run(f"SELECT 1 FROM corral_replicator.marks WHERE task = '{task.name}'")) == 2
+
+
+def test_a_two_way_task_warns_of_an_emptied_table(shop, caplog, monkeypatch):
+    monkeypatch.setattr("corral.mysql.sinks.database.ownership._INSPECTION_S", 0)
+    task = shop(*KEYED)
+    task.change(two_way=True)
+    task.copy()
+    task.tamper("SET sql_log_bin = 0", "DELETE FROM t")
+    task.logs(caplog, "t is empty at the target, and has rows at the source")
 
 
 def test_another_start_at_is_refused_until_a_rewind(shop):
@@ -206,6 +377,7 @@ def test_a_task_that_is_created_again_compares_its_tables(shop, caplog):
     task.notes = Memory()
     with task:
         task.wait(lambda: "has the rows of the source" in caplog.text)
+    task.wait_for_next_second()
     task.tamper("DELETE FROM t WHERE id = 2")
     task.notes = Memory()
     task.stops(r"the task is new.* it is not a copy: 1 rows are missing \(`id` = 2\)")
@@ -215,12 +387,23 @@ def test_a_task_that_is_created_again_compares_its_tables(shop, caplog):
     assert "is dropped with what only the target has: column own" in caplog.text
 
 
+def test_a_task_that_is_created_again_does_not_double_newer_rows(shop):
+    task = shop(*KEYLESS)
+    task.copy()
+    task.write("INSERT INTO t VALUES (2)")
+    task.wait_for_next_second()
+    task.tamper("DELETE FROM t", "INSERT INTO t VALUES (1), (2)")
+    task.notes = Memory()
+    for _ in range(2):
+        task.stops("at least 1 rows more than the source had at the checkpoint")
+    assert task.is_same()
+
+
 def test_a_reloaded_table_stops_the_task_before_it_applies_anything(shop):
     task = shop(*KEYLESS)
     task.copy()
     task.write("INSERT INTO t VALUES (2)")
-    is_later = f"SELECT 1 FROM corral_replicator.tasks WHERE name = '{task.name}' AND NOW() > changed"
-    wait_until(lambda: task.target.run(is_later))
+    task.wait_for_next_second()
     task.tamper("OPTIMIZE TABLE t")
     assert not task.errors()
     task.tamper("TRUNCATE t", "INSERT INTO t VALUES (1), (2)")
@@ -402,6 +585,67 @@ def test_rows_that_only_the_target_has_are_not_lost_to_a_copy(shop, caplog):
     assert task.tamper("SELECT COUNT(*) FROM t") == ((3,),)
 
 
+_ARCHIVE = (
+    "CREATE TABLE p (id INT PRIMARY KEY) SELECT 1 AS id UNION SELECT 2",
+    "CREATE TABLE t (id INT {}, v VARCHAR(9), p INT, FOREIGN KEY (p) REFERENCES p (id) ON DELETE CASCADE)",
+    "INSERT INTO t VALUES (1, '1', 1), (2, '2', 1), (3, '3', 1), (4, '4', 2), (5, '5', 1)",
+)
+_COPIED = "ALTER TABLE t MODIFY v INT"
+_SWAP = ("CREATE TABLE _t_gho LIKE t", "INSERT INTO _t_gho SELECT * FROM t", "RENAME TABLE t TO _t_del, _t_gho TO t")
+_BACKLOGS = {
+    "rows": ("PRIMARY KEY", _COPIED, "DELETE FROM t WHERE id = 2", "UPDATE t SET id = 9 WHERE id = 3"),
+    "cascade": ("PRIMARY KEY", _COPIED, "DELETE FROM p WHERE id = 2", "INSERT INTO t (id) VALUES (6), (7)"),
+    "rename": ("PRIMARY KEY", _COPIED, "RENAME TABLE t TO u", "DELETE FROM u WHERE id = 2", "CREATE TABLE t LIKE u"),
+    "keyless": ("", _COPIED, "DELETE FROM t WHERE id = 2", "INSERT INTO t (id) VALUES (6), (7), (8)"),
+    "key": ("PRIMARY KEY", f"{_COPIED}, MODIFY id DECIMAL(5, 1)", "INSERT INTO t (id) VALUES (6), (7)"),
+    "swap": ("PRIMARY KEY", *_SWAP, "DELETE FROM t WHERE id = 2"),
+}
+
+
+@pytest.mark.parametrize("has_own_row", [False, True], ids=["copy", "archive"])
+@pytest.mark.parametrize("backlog", _BACKLOGS)
+def test_only_rows_that_the_backlog_does_not_remove_keep_a_table_from_its_snapshot(shop, caplog, backlog, has_own_row):
+    key, *statements = _BACKLOGS[backlog]
+    task = shop(*(each.format(key) for each in _ARCHIVE), pair=(MYSQL, MARIADB))
+    task.copy()
+    if has_own_row:
+        task.write("SET sql_log_bin = 0", "DELETE FROM t WHERE id = 1")
+        if backlog == "rows":
+            task.tamper("DELETE FROM t WHERE id = 5")
+    task.write(*statements)
+    if has_own_row:
+        task.stops(r"rows that only the target has \((the row `id` = 1|at least 1 rows)\): save them, drop")
+        assert task.tamper("SELECT v FROM t WHERE id = 1") == (("1",),)
+        task.tamper("DROP TABLE t")
+    task.copy("u" if backlog == "rename" else "t")
+    assert "loses them now" not in caplog.text
+
+
+def test_a_backlog_that_hides_which_rows_it_removes_gives_a_warning(shop, caplog):
+    task = shop(
+        f"{KEYED[0]} PARTITION BY RANGE (id) (PARTITION a VALUES LESS THAN (2), PARTITION b VALUES LESS THAN (9))"
+    )
+    task.write(KEYED[1])
+    task.copy()
+    task.write("ALTER TABLE t ADD u CHAR(36) DEFAULT uuid()", "ALTER TABLE t DROP PARTITION a")
+    task.copy()
+    assert "it loses them now: ALTER TABLE t DROP PARTITION a may have removed rows" in caplog.text
+
+
+def test_a_snapshot_keeps_the_rows_that_another_filter_selects(shop):
+    first = shop(*KEYED)
+    first.select(where={f"{first.name}.t": "id < 5"})
+    first.copy()
+    second = Shop(first.source, first.target, f"{first.name}b", [])
+    second.select(include=(first.name,), where={f"{first.name}.t": "id >= 5"})
+    second.change(first_copy=False)
+    with second:
+        first.write("INSERT INTO t (id) VALUES (7)")
+        second.catch_up()
+    first.write("ALTER TABLE t ADD u CHAR(36) DEFAULT uuid()")
+    first.stops(r"only the target has \(the row `id` = 7\)")
+
+
 def test_mysql_takes_the_defaults_of_mariadb(shop):
     columns = "id INT PRIMARY KEY, u CHAR(36) DEFAULT uuid(), x TEXT DEFAULT 'a', d DATE DEFAULT CURRENT_DATE"
     task = shop(f"CREATE TABLE t ({columns})", "INSERT INTO t (id) VALUES (1)", pair=(MARIADB, MYSQL))
@@ -467,6 +711,25 @@ def test_a_topic_that_has_missed_records_gets_a_snapshot(shop, broker):
     assert task.errors().startswith("start_at:")
 
 
+def test_a_topic_gets_its_id_when_the_brokers_describe_it(shop, broker, caplog, monkeypatch):
+    task = to_topics(shop(*KEYED), broker)
+    send(broker, task, {1, 2, 3})
+    topic, admin = f"{task.name}.{task.name}.t", AdminClient({"bootstrap.servers": broker.address, "log_level": 0})
+    admin.delete_topics([topic])[topic].result(LIMIT_S)
+    wait_until(lambda: topic not in broker.topics())
+    with monkeypatch.context() as patch:
+        patch.setattr(topic_sink, "describe_topics", lambda client, names: describe_topics(client, names[-1:]))
+        with task:
+            task.wait(lambda: ids_in(broker, task) == {1, 2, 3})
+            patch.undo()
+            task.write("INSERT INTO t (id) VALUES (4)")
+            task.wait(lambda: 4 in ids_in(broker, task))
+    caplog.clear()
+    task.write("INSERT INTO t (id) VALUES (5)")
+    send(broker, task, {1, 2, 3, 4, 5})
+    assert "lacks the records" not in caplog.text
+
+
 def test_topics_get_all_rows_of_a_table_that_was_hidden(shop, broker):
     task = to_topics(shop(*KEYED, "CREATE TABLE b LIKE t", "CREATE TABLE c LIKE t"), broker)
     task.write("INSERT INTO b (id) VALUES (1)", "INSERT INTO c (id) VALUES (1)")
@@ -490,13 +753,41 @@ def test_a_new_table_does_not_get_the_topic_of_another(shop, broker):
     assert ids_in(broker, task, "__") == {1}
 
 
+def from_topics(writer, broker, name):
+    reader = Shop(writer.source, writer.target, name, [])
+    source = {"brokers": str(broker.address), "prefix": writer.name}
+    reader.settings = replace(read_task(reader.name, {"source": source, "target": {}}), target=address(reader.target))
+    return reader
+
+
+def test_tasks_from_topics_share_a_table(shop, broker, caplog):
+    writer = to_topics(shop(*KEYED), broker)
+    send(broker, writer, {1, 2, 3})
+    writer.target.run(f"CREATE DATABASE {writer.name}", f"USE {writer.name}", KEYED[0])
+    first, second = (from_topics(writer, broker, f"{writer.name}{each}") for each in "ab")
+
+    def run(reader):
+        with reader:
+            reader.wait(writer.is_same)
+
+    run(first)
+    run(second)
+    writer.tamper("DELETE FROM t")
+    run(first.starting_at(read_position("")))
+    second.stops("lacks the records before the checkpoint, because another task")
+    run(second.starting_at(read_position("")))
+    with writer:
+        writer.write("DELETE FROM t")
+        run(first)
+    run(second)
+    assert "may lack records before the checkpoint, because it was emptied" in caplog.text
+
+
 def test_a_task_from_topics_stops_at_an_emptied_table(shop, broker):
     writer = to_topics(shop(*KEYED), broker)
     send(broker, writer, {1, 2, 3})
-    reader = Shop(writer.source, writer.target, f"{writer.name}r", [])
+    reader = from_topics(writer, broker, f"{writer.name}r")
     reader.target.run(f"CREATE DATABASE {writer.name}", f"USE {writer.name}", KEYED[0])
-    source = {"brokers": str(broker.address), "prefix": writer.name}
-    reader.settings = replace(read_task(reader.name, {"source": source, "target": {}}), target=address(reader.target))
     with reader:
         reader.wait(writer.is_same)
     writer.tamper("DELETE FROM t")

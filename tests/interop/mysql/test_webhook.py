@@ -15,12 +15,12 @@ import pytest
 
 from corral.mysql.binlog.positions import Position
 from corral.mysql.checks.task import check_task
-from corral.mysql.errors import ConflictError, DivergedError, UnreachableError
+from corral.mysql.errors import ConflictError, DivergedError, ReplicationError, UnreachableError
 from corral.mysql.schema.selection import Selection
 from corral.mysql.settings import TaskSettings, Webhook
 from corral.mysql.sinks.webhook_sink import WebhookSink
 from corral.mysql.source.start_position import read_position
-from tests.support.interop.databases import Database
+from tests.support.interop.databases import PASSWORD, Database
 from tests.support.interop.peers import LOOPBACK
 from tests.support.interop.replicated import LIMIT_S, Memory, Task
 from tests.support.waiting import wait_until
@@ -163,6 +163,46 @@ def test_a_filter_on_a_uuid_that_the_source_has_lost(tmp_path: Path) -> None:
         # The snapshot of t2 comes before or after the mark.
         found = {name: list(rows) for name, rows in receiver.rows.items() if name != "d.t2"}
         assert found == {"d.t": [1], "d.u": [1], "d.marks": [1]}
+
+
+def test_a_program_learns_of_the_rows_that_it_may_lack(source: Database) -> None:
+    source.run("CREATE DATABASE moved", "USE moved", "CREATE TABLE t (id INT PRIMARY KEY) SELECT 1 AS id")
+    source.run(
+        "CREATE TABLE moved.hidden (id INT PRIMARY KEY) SELECT 1 AS id",
+        f"CREATE USER mover IDENTIFIED BY '{PASSWORD}'",
+        "GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO mover",
+        "GRANT SELECT ON moved.t TO mover",
+    )
+    task = Task(source, source, "search", include=("moved",))
+    task.notes = Memory()
+    task.notes.write = lambda text, now: setattr(task.notes, "stored", text)
+
+    def change(**changes: Any) -> None:
+        task.settings = replace(task.settings, **changes)
+
+    def send(table: str, ids: list[int]) -> None:
+        with task:
+            until(lambda: sorted(receiver.rows.get(f"moved.{table}", ())) == ids, task)
+            until(lambda: json.loads(task.notes.stored)["ends_with"] is None, task)
+
+    with receiving() as receiver:
+        webhook = Webhook(receiver.url, {"Authorization": "Bearer secret"})
+        change(webhook=webhook, source=replace(task.settings.source, user="mover"))
+        send("t", [1])
+        source.run("GRANT SELECT ON moved.* TO mover")
+        send("hidden", [1])
+        change(
+            selection=Selection(("moved",), renamed={"moved.t": "u"}), webhook=replace(webhook, url=f"{webhook.url}2")
+        )
+        send("u", [1])
+        assert not [cause for _, cause in receiver.notices if "URL" in cause]
+        change(webhook=replace(webhook, url=webhook.url.replace("/changes", "/other")))
+        source.run("INSERT INTO moved.t VALUES (2)")
+        send("u", [1, 2])
+        assert sorted({table for table, cause in receiver.notices if "URL" in cause}) == ["moved.hidden", "moved.u"]
+        change(first_copy=False, start_at=source.run("SELECT @@GLOBAL.gtid_executed")[0][0] + ":999999")
+        with task, pytest.raises(ReplicationError, match="start_at: the target has a checkpoint"):
+            task.fail()
 
 
 def test_each_change_comes_once(source: Database) -> None:

@@ -46,9 +46,10 @@ _COLUMNS = (
 """The definition of a new column, and what it becomes later."""
 _CAUSES = {
     "changed": r"changed by others|is not a copy|loaded again|the target has rows in|has no table"
-    r"|refuses a schema change|doesn't exist|same value in a unique key|lacks the (column|foreign key)",
+    r"|refuses a schema change|doesn't exist|same value in a unique key|lacks the (column|foreign key)"
+    r"|rows that only the target has",
     "left": r"is newly included|rename leads|is not a copy|the target has rows in|changed by others"
-    r"|refuses a schema change",
+    r"|refuses a schema change|rows that only the target has",
     "start_at": r"start_at: the target has a checkpoint|loaded again|is not a copy|changed by others",
     "privilege": r"lacks the privilege SELECT|sees none|command denied|may not lock",
     "no snapshot": r"the target has no table",

@@ -15,6 +15,7 @@ from corral.mysql.sinks.database.checkpoints import read_commit_time, read_marks
 from corral.mysql.sinks.database.ownership import (
     AFTER_DIFFERENCE,
     EMPTIED,
+    REFILLED,
     REPLACED,
     Change,
     check_reloaded,
@@ -97,7 +98,8 @@ def check_copies(
         return
     selection, run = settings.selection, partial(query, target)
     before = selection_of(checkpoint.patterns, selection) if checkpoint.patterns else selection
-    marks, seen = read_marks(run, settings.name), look_at(run, identify(target), set(map(selection.target, names)))
+    marks, committed_s = read_marks(run, settings.name), read_commit_time(run, settings.name)
+    seen = look_at(run, identify(target), settings.name, set(map(selection.target, names)))
     phases = {name: state.phase for name, state in checkpoint.tables.items()}
     if settings.first_copy:
         done = [name for name in names if phases.get(name, Phase.DONE) is Phase.DONE]
@@ -107,7 +109,7 @@ def check_copies(
         yield Finding(False, problem, "unless the binlog creates them, load them from a dump or exclude them")
     stops = settings.conflicts is ConflictRule.STOP
     begun = [name for name in names if phases.get(name) in (Phase.COPYING, Phase.DONE)] if stops else []
-    if reloaded := list(check_reloaded(run, selection, begun, marks, seen, read_commit_time(run, settings.name))):
+    if reloaded := list(check_reloaded(run, selection, begun, marks, seen, committed_s)):
         yield from reloaded
         return
     for name in names:
@@ -123,10 +125,14 @@ def check_copies(
             if change is Change.EMPTIED:
                 yield Finding(False, f"{table} gets a new snapshot, because {EMPTIED}", "nothing needs to be done")
         elif change is Change.EMPTIED:
-            yield Finding(stops, f"{table} lacks rows of the checkpoint, because {EMPTIED}", AFTER_DIFFERENCE)
+            is_certain = mark is not None and not (mark.differs or seen[table].may_be_drained(mark))
+            yield Finding(
+                stops and is_certain, f"{table} lacks rows of the checkpoint, because {EMPTIED}", AFTER_DIFFERENCE
+            )
         elif mark is not None and mark.difference and change is Change.NONE:
             yield Finding(True, describe_difference(table, mark), AFTER_DIFFERENCE)
-        elif change is Change.REPLACED or is_moved or (mark is not None and mark.doubt):
-            reason = "rename has changed" if is_moved else (mark and mark.doubt) or REPLACED
-            problem = f"the task will compare {table} with the source and stop if they differ, because {reason}"
+        elif change is not Change.NONE or is_moved or (mark is not None and mark.doubt):
+            cause = REFILLED if change is Change.REFILLED else REPLACED
+            reason = "rename has changed" if is_moved else (mark and mark.doubt) or cause
+            problem = f"the task will compare {table} with the source and may stop if they differ, because {reason}"
             yield Finding(False, problem, "if the target was loaded from a dump, `task rewind` to the dump's position")

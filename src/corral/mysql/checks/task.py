@@ -150,7 +150,7 @@ def _check_from_topics(settings: TaskSettings, topics: Topics) -> list[Finding]:
                 findings.append(Finding(True, problem, "create them, or exclude them"))
             if not any(finding.is_error for finding in findings):
                 run = partial(query, target)
-                seen = look_at(run, identify(target), set(copies))
+                seen = look_at(run, identify(target), settings.name, set(copies))
                 findings += check_record_targets(
                     dict(zip(names, copies, strict=True)), read_marks(run, settings.name), seen
                 )

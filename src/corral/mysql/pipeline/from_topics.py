@@ -24,7 +24,6 @@ from corral.mysql.findings import raise_for_errors
 from corral.mysql.pipeline.record_applier import RecordApplier
 from corral.mysql.pipeline.run import Replication
 from corral.mysql.pipeline.status import Reporter, Status
-from corral.mysql.sinks.database.marks import Mark
 from corral.mysql.sinks.database.ownership import InspectionTimer, check_record_targets, look_at
 from corral.mysql.sinks.database.target import Target
 from corral.mysql.sinks.topic_clients import (
@@ -160,17 +159,21 @@ class _Follower:
         """Mark the tables of the target. Raises ReplicationError if one has lost records before the checkpoint."""
         target, marks = self._target, dict(self._target.marks.items())
         copies = {name: self._settings.selection.target(name) for name, _ in self._topics.values() if name}
-        seen = look_at(target.query, target.server, {*copies.values(), *marks})
+        seen = look_at(target.query, target.server, target.task, {*copies.values(), *marks})
         findings = [] if is_trusted else list(check_record_targets(copies, marks, seen))
         raise_for_errors(findings)
         for finding in findings:
             log.warning("%s: %s", finding.problem, finding.remedy)
         for table, mark in marks.items():
             if copies.get(mark.origin, table) != table and not mark.is_left:
-                target.marks.put(table, Mark(mark.origin, *seen[table], is_left=True) if table in seen else None)
+                target.marks.put(table, seen[table].new_mark(mark.origin, is_left=True) if table in seen else None)
         for name, table in copies.items():
             if table in seen:
-                target.marks.put(table, Mark(name, *seen[table]))
+                earlier = target.marks.get(table)
+                mark = seen[table].new_mark(name) if earlier is None or earlier.is_left else earlier
+                mark.origin = name
+                seen[table].update(mark)
+                target.marks.put(table, mark)
 
     def step(self) -> None:
         """Apply and commit the records that have arrived."""

@@ -122,6 +122,13 @@ class Statement:
         return {origin: final for final, origin in origins.items() if origin != final}
 
     @property
+    def swapped(self) -> TableName | None:
+        """The table that gh-ost or pt-online-schema-change replaces with its copy."""
+        moves = self.moves
+        copies = (new for old, new in moves.items() if old.table in (f"_{new.table}_gho", f"_{new.table}_new"))
+        return next((name for name in copies if name in moves and len(moves) == 2), None)
+
+    @property
     def renamed_columns(self) -> list[tuple[str, str]]:
         """The old and the new name of each column in CHANGE or RENAME COLUMN."""
         pairs: list[tuple[str, str]] = []

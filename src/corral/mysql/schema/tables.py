@@ -12,7 +12,7 @@ from corral.mysql.schema.statement_tokens import read_tokens
 from corral.mysql.servers import query, text_literal
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
     from pymysql.connections import Connection
 
@@ -118,6 +118,11 @@ class TableSchema:
     def column(self, name: str) -> TableColumn | None:
         """The column with a name."""
         return next((column for column in self.columns if column.name == name), None)
+
+    def with_columns(self, names: Sequence[str], key_size: int) -> TableSchema:
+        """The table with only these columns, of which the first ``key_size`` are its key."""
+        columns = tuple(replace(column, is_generated=False) for column in filter(None, map(self.column, names)))
+        return replace(self, columns=columns, key=tuple(names[:key_size]))
 
 
 def read_schema(connection: Connection[Any], name: TableName) -> TableSchema | None:

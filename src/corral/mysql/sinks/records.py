@@ -271,7 +271,7 @@ class RecordSink(Sink):
         moves = statement.moves
         renewed = list(statement.tables if self._snapshot.pending.keys() & statement.tables else moves.values())
         removed = dict.fromkeys((*statement.losing_rows, *moves), "TRUNCATE, RENAME or other DDL has removed rows of")
-        if swapped := _find_swapped(moves):
+        if swapped := statement.swapped:
             # The copy has new columns and converted values, and lacks the rows that break a new unique key.
             removed = {swapped: "an online schema change has replaced"}
             renewed = [name for name in renewed if name in self._snapshot.pending]
@@ -467,12 +467,6 @@ def _may_change_key(statement: Statement, schema: TableSchema, changed: set[str]
         return True
     # Without a primary key, the server uses the first unique key on columns that are NOT NULL.
     return "PRIMARY" not in dict(schema.unique_keys) and statement.has_words("UNIQUE", "DROP", "MODIFY", "CHANGE")
-
-
-def _find_swapped(moves: Mapping[TableName, TableName]) -> TableName | None:
-    """The table that gh-ost or pt-online-schema-change replaces with its copy."""
-    copies = (new for old, new in moves.items() if old.table in (f"_{new.table}_gho", f"_{new.table}_new"))
-    return next((name for name in copies if name in moves and len(moves) == 2), None)
 
 
 def tables_to_json(tables: Mapping[TableName, TableState]) -> dict[str, Any]:

@@ -217,6 +217,8 @@ class TopicSink(RecordSink):
             found, _ = run_blocking(client, lambda client: describe_topics(client, [*names, own])).split()
         for name in filter(found.__contains__, names) if own in found else ():
             self._positions.store_topic_id(name, [found[name].topic_id.hex(), found[own].topic_id.hex()])
+        # The brokers may not describe a new topic yet. With its old id, the next run would send its table again.
+        self._unidentified = {name for name in names if name in self._tables and not {name, own} <= found.keys()}
 
     def _note(self, *, has_uuid_text: bool) -> str:
         """Tells later runs that the topic of the positions has had a checkpoint of the task."""

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import hashlib
 import json
+import logging
 import zlib
 from dataclasses import asdict, dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
+from urllib.parse import urlsplit
 
 from corral.mysql.binlog.positions import Position
 from corral.mysql.errors import ReplicationError, check_version
@@ -40,6 +42,9 @@ _BYTES: Final = 1024 * 1024
 """A request has changes of about this size at most, or a single one."""
 _DIFFERS: Final = "a request was repeated with other changes, so some may be missing or come twice"
 _UNREPEATED: Final = "the task was rewound in place of repeating a request, whose changes the source may lack"
+_OTHER_URL: Final = "the task has sent the earlier changes to another URL"
+
+log = logging.getLogger("corral.replicator")
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +70,7 @@ class WebhookSink(RecordSink):
             raise ReplicationError("a task with a webhook needs the coordination service for its checkpoint")
         self._task = context.settings.name
         self._rows = webhook.rows
+        self._receiver = _identify_receiver(webhook.url)
         self._client = WebhookClient(webhook, context.clock)
         self._notes = context.notes
         self._changes: list[WebhookChange] = []
@@ -98,6 +104,8 @@ class WebhookSink(RecordSink):
         self.ends_with = stored.get("ends_with")
         self._notices = dict.fromkeys(map(tuple, stored.get("notices", ())))
         """The table, the column and the cause of each, in their order."""
+        self._last_receiver: str | None = stored.get("receiver")
+        """That of the last request that was taken; None if there was none, or an earlier version has sent it."""
         self._left_out = LeftOutTables(stored)
         self._unfinished: TableName | None = TableName(*stored["unfinished"]) if stored.get("unfinished") else None
         """A table whose snapshot cannot be resumed, and of which rows were sent since the checkpoint."""
@@ -119,6 +127,18 @@ class WebhookSink(RecordSink):
         if self._before != self._selection:
             for database in self._left_out.follow(self._source, self._before, self._selection, position):
                 self._note_dropped_database(database)
+        if self._last_receiver not in (None, self._receiver):
+            self._note_other_receiver()
+
+    def _note_other_receiver(self) -> None:
+        """The program may only have moved, and then a snapshot would repeat all rows. So it is told, and decides."""
+        log.warning(
+            "%s. If the program at this one lacks them, run"
+            " `corral replicator task snapshot TASK DATABASE.TABLE --zookeeper HOST:PORT`",
+            _OTHER_URL,
+        )
+        for name in self._source.tables(self._selection):
+            self.note_unlogged(self._selection.target(name), _OTHER_URL)
 
     def _list_copied(self) -> list[TableName]:
         return sorted({*self._left_out.tables, *self._before_rewind})
@@ -272,6 +292,7 @@ class WebhookSink(RecordSink):
                 self._forget_requests()
                 self._note(now=True)
             raise
+        self._last_receiver = self._receiver
         if not request.is_repeated:
             # The program passes over a number that it has had, also if the notices are new.
             self._notices.clear()
@@ -292,12 +313,19 @@ class WebhookSink(RecordSink):
             "start_at": checkpoint.start_at,
             "covered": checkpoint.covered,
             "types": self._checkpoint_types,
+            "receiver": self._last_receiver,
             "unfinished": self._unfinished,
             "notices": list(self._notices),
             **self._requests.to_json(self.ends_with),
             **self._left_out.to_json(),
         }
         self._notes.write(json.dumps(content, ensure_ascii=False), now=now)
+
+
+def _identify_receiver(url: str) -> str:
+    """A checksum of a URL without its password and its query, which change when tokens do. The path may be secret."""
+    parts = urlsplit(url)
+    return f"{zlib.crc32((parts.netloc.rpartition('@')[2] + parts.path).encode()):08x}"
 
 
 def _make_fingerprint(settings: TaskSettings, rows: int) -> str:

@@ -15,7 +15,7 @@ from corral.mysql.schema.column_clauses import alter_clauses, column_changes
 from corral.mysql.schema.statement_tokens import ANSI_QUOTES
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator
+    from collections.abc import Callable, Iterator
 
     from corral.mysql.binlog.positions import Position
     from corral.mysql.schema.changes import Statement
@@ -29,7 +29,6 @@ _CANNOT_SHOW: Final = 1220
 _OF_KEYS: Final = re.compile(rb"\b(?:REFERENCES|RENAME|CHANGE)\b", re.IGNORECASE)
 _OF_TABLES: Final = re.compile(rb"\b(?:CREATE|DROP|RENAME|CONVERT)\b", re.IGNORECASE)
 _OF_COLUMNS: Final = re.compile(rb"\b(?:CREATE|DROP|RENAME|ALTER)\b", re.IGNORECASE)
-_OF_ROWS: Final = re.compile(rb"\b(?:DROP|RENAME|TRUNCATE|REPLACE|PARTITION|IGNORE|TABLESPACE)\b", re.IGNORECASE)
 _SHOWN: Final = re.compile(r"(?:use ([`\"]?)(.*?)\1; )?(?:set [@\w]+=\d(?:, [@\w]+=\d)*; )?(.*)", re.DOTALL)
 """Before a statement, servers show its database, and MariaDB also settings such as foreign_key_checks=0."""
 
@@ -117,26 +116,6 @@ class LaterColumns:
         self._indexed = passed + len(statements)
 
 
-def may_lose_rows(source: Source, name: TableName, parents: Collection[TableName], position: Position) -> bool:
-    """Whether the log from a position on may remove rows of a table, also by a cascade from one of its ``parents``."""
-
-    def removes(found: list[Statement]) -> bool:
-        return any(name in each.losing_rows or may_remove(each, name) for each in found)
-
-    if _ReadAhead(source, _OF_ROWS).finds(removes, position, str(name), if_unknown=True):
-        return True
-    wanted = {f"({each.schema}.{each.table})".encode() for each in (name, *parents)}
-    ids = set()
-    for _, rows in _ReadAhead(source, _OF_ROWS).read_pages(position):
-        for _, _, kind, _, _, shown in rows:
-            # They are shown as "table_id: 7 (shop.orders)" and "table_id: 7 flags: STMT_END_F".
-            if kind == b"Table_map" and shown.split(b" ", 2)[2] in wanted:
-                ids.add(shown.split()[1])
-            elif kind.startswith(b"Delete_rows") and shown.split()[1] in ids:
-                return True
-    return False
-
-
 class _ReadAhead:
     """Reads ahead in the source's log, each part of it once, for the statements that match a pattern."""
 
@@ -172,7 +151,7 @@ class _ReadAhead:
 
     def _read(self, position: Position) -> Iterator[None]:
         """Yields whenever it has found more statements."""
-        for number, rows in self.read_pages(position):
+        for number, rows in self._read_pages(position):
             found = {
                 (number, int(start)): statement
                 for _, start, kind, _, _, shown in rows
@@ -185,7 +164,7 @@ class _ReadAhead:
             if found:
                 yield
 
-    def read_pages(self, position: Position) -> Iterator[tuple[int, Any]]:
+    def _read_pages(self, position: Position) -> Iterator[tuple[int, Any]]:
         """The rows of SHOW BINLOG EVENTS that were not read yet, each page with the number of its file."""
         self._read_to = max(self._read_to, position.place)
         for file, size in self._source.log_files().items():

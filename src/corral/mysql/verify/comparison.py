@@ -20,6 +20,7 @@ from corral.mysql.schema.selection import Selection
 from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.servers import quoted
 from corral.mysql.sinks.database.checkpoints import has_other_writers, read_marks, read_table_states
+from corral.mysql.sinks.database.ownership import REFILLED
 from corral.mysql.source.database import Source
 from corral.mysql.source.json_types import JsonTypes, can_list_types
 from corral.mysql.source.privileges import check_readable, check_visibility, is_denied
@@ -31,7 +32,7 @@ from corral.system.backoff import Backoff
 from corral.system.clock import REAL_CLOCK, Clock
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
     from corral.mysql.findings import Finding
     from corral.mysql.schema.selection import TableName
@@ -138,8 +139,8 @@ def audit_table(
 ) -> str:
     """How the rows of a copy differ from the source's, for its running task; empty if they do not.
 
-    Columns that only the target has, and rows of other tasks or of an archive, do not count. Raises ReplicationError if
-    the rows cannot be compared now.
+    Columns that only the target has, rows of other tasks, and rows that are missing or added on purpose do not count.
+    Raises ReplicationError if the rows cannot be compared now.
 
     Args:
         catch_up: returns when the task has committed all that the source has done up to the call.
@@ -151,18 +152,9 @@ def audit_table(
         return ""
     # DDL that was on the way makes the result void.
     catch_up()
-    table = settings.selection.target(name)
-    mark = read_marks(target.query, settings.name).get(table)
-    is_shared = (mark is not None and mark.has_own_rows) or has_other_writers(target.query, settings.name, table)
-    if result.is_undecided or (result.problem and is_shared):
+    if result.is_undecided:
         raise ReplicationError(str(result.problem))
-    if is_shared and result.has_more and not (result.missing or result.changed):
-        raise ReplicationError("the target has too many rows of its own to compare the others")
-    kinds = {
-        "missing": result.missing,
-        "changed": result.changed,
-        "only at the target": [] if is_shared else result.added,
-    }
+    kinds = {"missing": result.missing, "changed": result.changed, "only at the target": result.added}
     return result.problem or ", ".join(
         f"{len(keys)} rows are {kind} ({keys[0]})" for kind, keys in kinds.items() if keys
     )
@@ -174,7 +166,7 @@ def _compare_indexes(
     selection, backoff = settings.selection, _polling(source.clock, patience_s)
     found = list(compare_indexes(source, target, selection, name, None))
     while found:
-        mark = read_marks(target.query, settings.name, ER.TABLEACCESS_DENIED_ERROR).get(selection.target(name))
+        mark = read_marks(target.query, settings.name).get(selection.target(name))
         is_known = mark is not None and not mark.is_left and not source.sharing(selection, name)
         found = list(compare_indexes(source, target, selection, name, mark if is_known else None))
         # DDL may be on the way.
@@ -274,9 +266,9 @@ class _Side:
         in_utf8 = tuple(replace(each, charset="utf8mb4") if each.name in converted else each for each in schema.columns)
         self._keys = server.reader(replace(schema, columns=in_utf8))
 
-    def read(self, condition: str) -> list[tuple[Any, ...]]:
+    def read(self, condition: str, limit: int | None = None) -> list[tuple[Any, ...]]:
         """Rows with JSON by its value, because MariaDB keeps it as the text that was written."""
-        where, types = self._where(condition), self._types
+        where, types = self._where(condition) + ("" if limit is None else f" LIMIT {limit}"), self._types
         rows = self.reader.read_where(where) if types is None else types.read_where(self.reader, where)
         if self._normalizers:
             rows = [normalized(row, self._normalizers) for row in rows]
@@ -289,10 +281,10 @@ class _Side:
             rows = [(*row, [at for at, value in enumerate(row) if _is_negative_zero(value)]) for row in rows]
         return rows
 
-    def read_by_key(self, condition: str) -> dict[str, list[tuple[Any, ...]]]:
+    def read_by_key(self, condition: str, limit: int | None = None) -> dict[str, list[tuple[Any, ...]]]:
         """Rows by the condition for their key. A target with another key can have several rows for one."""
         found: dict[str, list[tuple[Any, ...]]] = {}
-        for row in self.read(condition):
+        for row in self.read(condition, limit):
             found.setdefault(with_other_names(self._keys.is_row(row), self._old_names), []).append(row)
         return found
 
@@ -505,9 +497,7 @@ class _Comparison:
             self._result.rows += sums[0][0]
             self._report(self._result.name, self._result.rows)
             if reads_all or sums[0] != sums[1]:
-                rows = self._read(sides, where)
-                keys = {**rows[0], **rows[1]}
-                suspects |= {key: None for key in keys if rows[0].get(key) != rows[1].get(key)}
+                suspects |= dict.fromkeys(self._find_suspects(sides, where, sums[1][0]))
             if end is None or len(suspects) >= _SHOWN:
                 different |= self._look_again(sides, suspects, patience_s)
                 suspects = {}
@@ -518,6 +508,11 @@ class _Comparison:
             self._result.has_more = True
         for key, kind in different.items():
             kind.append(key)
+
+    def _find_suspects(self, sides: tuple[_Side, _Side], where: str, copied_rows: int) -> list[str]:
+        """The keys of the rows of a range that differ. The target has ``copied_rows`` in it."""
+        own, copied = self._read(sides, where)
+        return [key for key in own | copied if own.get(key) != copied.get(key)]
 
     def _look_again(
         self, sides: tuple[_Side, _Side], suspects: dict[str, None], patience_s: float
@@ -551,6 +546,24 @@ class _Audit(_Comparison):
     ) -> None:
         super().__init__(source, target, settings, name, lambda *_: None)
         self._catch_up = catch_up
+        table = settings.selection.target(name)
+        mark = read_marks(target.query, settings.name).get(table)
+        self._may_lack = mark is not None and mark.differs
+        self._may_add = self._may_lack or has_other_writers(target.query, settings.name, table, mark)
+        self._was_emptied = mark is not None and mark.doubt == REFILLED
+
+    def _counts(self, ours: Any, theirs: Any) -> bool:
+        """Whether the rows that both sides have for a key differ, and may not."""
+        return ours != theirs and not (self._may_lack and not theirs) and not (self._may_add and not ours)
+
+    def _find_suspects(self, sides: tuple[_Side, _Side], where: str, copied_rows: int) -> list[str]:
+        if copied_rows <= _ROWS + _SHOWN or self._sharing:
+            own, copied = self._read(sides, where)
+        else:
+            # An archive has any number of rows before the first key of the source. They must not fill the memory.
+            own = sides[0].read_by_key(where)
+            copied = sides[1].read_by_key(where, len(own) + _SHOWN) | sides[1].read_by_key(" OR ".join(own) or "FALSE")
+        return [key for key in own | copied if self._counts(own.get(key), copied.get(key))]
 
     def _compared_columns(self, copy: TableSchema, wanted: list[str]) -> TableSchema:
         return replace(copy, columns=tuple(filter(None, map(copy.column, wanted))))
@@ -562,20 +575,28 @@ class _Audit(_Comparison):
             readings.append(ours)
             if theirs in readings[-2:]:
                 return
+            # Without a key, nothing tells the task's rows from the others. Only too few rows prove a loss.
+            if self._may_lack or (self._may_add and theirs[0] >= ours[0] and not (self._was_emptied and ours[0])):
+                log.info("only the number of rows of %s is compared, because it has no key", self._result.name)
+                return
             self._catch_up()
-        if len(set(readings)) > 1:
+        if len(set(readings)) > 1 and not (self._may_add and self._was_emptied):
             raise _NotComparableError("it has no key, and its rows change all the time")
         self._result.problem = f"{ours[0]} rows, and {theirs[0]} at the target, are not the same"
 
     def _look_again(
         self, sides: tuple[_Side, _Side], suspects: dict[str, None], patience_s: float
     ) -> dict[str, list[str]]:
-        found = {key: self._read(sides, key) for key in suspects}
+        def read(keys: Collection[str]) -> dict[str, list[Any]]:
+            own, copied = self._read(sides, " OR ".join(keys) or "FALSE")
+            return {key: [own.get(key), copied.get(key)] for key in keys}
+
+        found = read(suspects)
         for _ in range(_READINGS):
-            found = {key: rows for key, rows in found.items() if rows[0] != rows[1]}
+            found = {key: rows for key, rows in found.items() if self._counts(*rows)}
             if not found:
                 break
             self._catch_up()
             # The task writes a row that changes as a whole, or stops at a conflict.
-            found = {key: now for key, rows in found.items() if (now := self._read(sides, key))[0] == rows[0]}
-        return self._classify({key: rows for key, rows in found.items() if rows[0] != rows[1]})
+            found = {key: now for key, now in read(found).items() if now[0] == found[key][0]}
+        return self._classify({key: rows for key, rows in found.items() if self._counts(*rows)})

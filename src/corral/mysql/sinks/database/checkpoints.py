@@ -16,13 +16,13 @@ from pymysql.constants import ER
 from corral.mysql.binlog.positions import Position
 from corral.mysql.errors import ReplacedError, check_version
 from corral.mysql.schema.selection import OWN_DATABASE, Selection, TableName
-from corral.mysql.servers import query, quoted, text_literal
+from corral.mysql.servers import current_user, query, quoted, text_literal
 from corral.mysql.sinks.base import Checkpoint
 from corral.mysql.sinks.database.marks import Mark
 from corral.mysql.source.snapshot import Phase, TableState
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Collection, Mapping
 
     from pymysql.connections import Connection
 
@@ -103,6 +103,16 @@ _TABLES: Final = (
 _REFUSED: Final = (1105, 1235)
 """How Percona XtraDB Cluster and some versions of MariaDB Galera refuse GET_LOCK."""
 
+_ADDED: Final = {
+    "binlogs": _BINLOGS_TABLE,
+    "selections": _SELECTIONS_TABLE,
+    "origins": _ORIGINS_TABLE,
+    "marks": _MARKS_TABLE,
+}
+"""The tables that versions have added for their checks. A task runs without them if its user may not create them."""
+_DENIED: Final = ER.TABLEACCESS_DENIED_ERROR
+"""A user with privileges for single tables gets this error for a table that does not exist, too."""
+
 log = logging.getLogger("corral.replicator")
 
 
@@ -126,7 +136,8 @@ def read_checkpoint(run: Callable[[str], Any], task: str) -> Checkpoint:
     where = f"WHERE task = {text_literal(task)}"
 
     def read(column: str, table: str) -> Any:
-        return next((value.decode() for (value,) in _select(run, f"SELECT {column} FROM {table} {where}")), None)
+        rows = _select(run, f"SELECT {column} FROM {table} {where}", _DENIED)
+        return next((value.decode() for (value,) in rows), None)
 
     return Checkpoint(
         _read_all_positions(run, task).get(task),
@@ -155,19 +166,31 @@ def read_table_states(run: Callable[[str], Any], task: str, *tolerated: int) -> 
     }
 
 
-def read_marks(run: Callable[[str], Any], task: str, *tolerated: int) -> dict[TableName, Mark]:
-    """The marks of a task by the tables of the target; empty after one of the ``tolerated`` errors."""
-    select = f"SELECT target_schema, target_table, mark FROM {_MARKS} WHERE task = {text_literal(task)}"
-    return {
-        TableName(schema.decode(), table.decode()): Mark.from_json(mark)
-        for schema, table, mark in _select(run, select, *tolerated)
-    }
+def read_marks(run: Callable[[str], Any], task: str) -> dict[TableName, Mark]:
+    """The marks of a task by the tables of the target."""
+    return dict(_read_marks(run, f"task = {text_literal(task)}"))
 
 
-def has_other_writers(run: Callable[[str], Any], task: str, table: TableName) -> bool:
-    """Whether another task also copies rows into a table of the target."""
-    where = "task <> {} AND target_schema = {} AND target_table = {}".format(*map(text_literal, (task, *table)))
-    return any(not Mark.from_json(mark).is_left for (mark,) in _select(run, f"SELECT mark FROM {_MARKS} WHERE {where}"))
+def read_other_marks(
+    run: Callable[[str], Any], task: str, tables: Collection[TableName]
+) -> dict[TableName, list[Mark]]:
+    """The marks that other tasks have for some tables of the target. Such a task may have been deleted."""
+    found: dict[TableName, list[Mark]] = {table: [] for table in tables}
+    names = ", ".join(text_literal(name) for name in {table.table for table in tables})
+    for table, mark in _read_marks(run, f"task <> {text_literal(task)} AND target_table IN ({names})") if names else ():
+        found.get(table, []).append(mark)
+    return found
+
+
+def _read_marks(run: Callable[[str], Any], condition: str) -> list[tuple[TableName, Mark]]:
+    rows = _select(run, f"SELECT target_schema, target_table, mark FROM {_MARKS} WHERE {condition}", _DENIED)
+    return [(TableName(schema.decode(), table.decode()), Mark.from_json(mark)) for schema, table, mark in rows]
+
+
+def has_other_writers(run: Callable[[str], Any], task: str, table: TableName, mark: Mark | None) -> bool:
+    """Whether another task may have rows in a table of the target. ``mark`` is this task's."""
+    others = read_other_marks(run, task, [table])[table]
+    return any(not other.is_left and other.generation >= (mark.generation if mark else 0) for other in others)
 
 
 def read_positions(run: Callable[[str], Any], table: TableName) -> dict[str, Position]:
@@ -175,7 +198,7 @@ def read_positions(run: Callable[[str], Any], table: TableName) -> dict[str, Pos
     where = "source_schema = {} AND source_table = {}".format(*map(text_literal, table))
     tasks = {task for (task,) in _select(run, f"SELECT task FROM {_COPIES} WHERE {where}")}
     # A task that is behind has yet to learn of new tables.
-    selections = _select(run, f"SELECT task, patterns FROM {_SELECTIONS}")
+    selections = _select(run, f"SELECT task, patterns FROM {_SELECTIONS}", _DENIED)
     tasks.update(task for task, patterns in selections if selection_of(json.loads(patterns)).has(table))
     # Older versions have stored no selection, so their tasks may copy any table.
     others = {task.decode() for task, _ in selections if task not in tasks}
@@ -192,7 +215,8 @@ def read_copying_tasks(run: Callable[[str], Any], table: TableName) -> set[str]:
 def _read_all_positions(run: Callable[[str], Any], task: str | None = None) -> dict[str, Position]:
     where = "" if task is None else f" WHERE name = {text_literal(task)}"
     # In one statement, so that the identity is that of the position's file.
-    rows = _select(run, f"SELECT name, position, identity FROM {_TASKS} LEFT JOIN {_BINLOGS} ON task = name{where}")
+    joined = f"{_TASKS} LEFT JOIN {_BINLOGS} ON task = name"
+    rows = _select(run, f"SELECT name, position, identity FROM {joined}{where}", _DENIED)
     return {
         name.decode(): Position.from_json(position).with_file_identity((identity or b"").decode())
         for name, position, identity in rows or _select(run, f"SELECT name, position, NULL FROM {_TASKS}{where}")
@@ -235,6 +259,8 @@ class CheckpointStore:
         self._file_identity: str | None = None
         self.committed_s = 0
         """When the previous runner has committed last, by the target's clock."""
+        self.lacking: set[str] = set()
+        """The names of the tables that the user may not create. Their statements do nothing."""
 
     @property
     def runner(self) -> int:
@@ -259,14 +285,7 @@ class CheckpointStore:
         if len(comments) < len(_TABLES) - 1:
             for statement in _TABLES:
                 query(connection, statement)
-        if b"binlogs" not in comments:
-            query(connection, _BINLOGS_TABLE)
-        if b"selections" not in comments:
-            query(connection, _SELECTIONS_TABLE)
-        if b"origins" not in comments:
-            query(connection, _ORIGINS_TABLE)
-        if b"marks" not in comments:
-            query(connection, _MARKS_TABLE)
+        self._add_tables(connection, [name for name in _ADDED if name.encode() not in comments])
         if is_two_way and b"disputes" not in comments:
             query(connection, _DISPUTES_TABLE)
         if has_filters and b"filters" not in comments:
@@ -286,6 +305,25 @@ class CheckpointStore:
         self.committed_s = read_commit_time(partial(query, connection), self._name)
         self._file_identity = checkpoint.position.file_identity if checkpoint.position else None
         return checkpoint, pending and PendingChange(**json.loads(pending))
+
+    def _add_tables(self, connection: Connection[Any], names: list[str]) -> None:
+        for name in names:
+            try:
+                query(connection, _ADDED[name])
+            except pymysql.MySQLError as error:
+                if error.args[0] not in (_DENIED, ER.DBACCESS_DENIED_ERROR):
+                    raise
+                self.lacking.add(name)
+        if self.lacking:
+            log.warning(
+                "task %s checks less of its target, because its user may not create tables in %s (%s):"
+                " GRANT SELECT, INSERT, UPDATE, DELETE, CREATE, DROP ON %s.* TO %s, and start the task again",
+                *(self._name, OWN_DATABASE, ", ".join(sorted(self.lacking))),
+                *(quoted(OWN_DATABASE), current_user(partial(query, connection))),
+            )
+
+    def _unless_lacking(self, table: str, statement: str) -> bytes:
+        return b"DO 0" if table in self.lacking else statement.encode()
 
     def begin_schema_change(self, connection: Connection[Any]) -> None:
         """Make the next runner wait until this session has ended. Raises ReplacedError."""
@@ -313,12 +351,14 @@ class CheckpointStore:
 
     def read_patterns(self, connection: Connection[Any]) -> list[list[str]] | None:
         """Which tables and columns the last run has followed; None if it has not told."""
-        rows = _select(partial(query, connection), f"SELECT patterns FROM {_SELECTIONS} WHERE task = {self._task}")
+        select = f"SELECT patterns FROM {_SELECTIONS} WHERE task = {self._task}"
+        rows = _select(partial(query, connection), select, _DENIED)
         return json.loads(rows[0][0]) if rows else None
 
     def patterns_statement(self, patterns: list[list[str]]) -> bytes:
         """The statement that stores what :meth:`read_patterns` gives."""
-        return f"REPLACE INTO {_SELECTIONS} VALUES ({self._task}, {text_literal(json.dumps(patterns))})".encode()
+        values = f"{self._task}, {text_literal(json.dumps(patterns))}"
+        return self._unless_lacking("selections", f"REPLACE INTO {_SELECTIONS} VALUES ({values})")
 
     def position_statement(self, position: Position, pending: PendingChange | None) -> bytes:
         """The statement that stores a position. It must meet one row, or there is a newer runner."""
@@ -331,7 +371,7 @@ class CheckpointStore:
 
     def file_statements(self, position: Position) -> list[bytes]:
         """What must commit with a position if its identity differs from that of the one before."""
-        if position.file_identity == self._file_identity:
+        if position.file_identity == self._file_identity or "binlogs" in self.lacking:
             return []
         self._file_identity = position.file_identity
         return [f"REPLACE INTO {_BINLOGS} VALUES ({self._task}, {text_literal(self._file_identity)})".encode()]
@@ -358,13 +398,15 @@ class CheckpointStore:
     def table_mark_statement(self, table: TableName, mark: str | None) -> bytes:
         """The statement that stores the mark of a table of the target, or removes it."""
         key = f"{self._task}, {text_literal(table.schema)}, {text_literal(table.table)}"
-        if mark is None:
-            return f"DELETE FROM {_MARKS} WHERE (task, target_schema, target_table) = ({key})".encode()
-        return f"REPLACE INTO {_MARKS} VALUES ({key}, {text_literal(mark)})".encode()
+        delete = f"DELETE FROM {_MARKS} WHERE (task, target_schema, target_table) = ({key})"
+        return self._unless_lacking(
+            "marks", delete if mark is None else f"REPLACE INTO {_MARKS} VALUES ({key}, {text_literal(mark)})"
+        )
 
     def origin_statement(self, start_at: str) -> bytes:
         """The statement that stores :attr:`Checkpoint.start_at`."""
-        return f"REPLACE INTO {_ORIGINS} VALUES ({self._task}, {text_literal(start_at)})".encode()
+        values = f"{self._task}, {text_literal(start_at)}"
+        return self._unless_lacking("origins", f"REPLACE INTO {_ORIGINS} VALUES ({values})")
 
     def filters_statement(self, where: Mapping[str, str]) -> bytes:
         """The statement that stores the filters on values."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import zlib
+from contextlib import suppress
 from enum import Enum
 from typing import TYPE_CHECKING, Final
 
@@ -17,6 +18,7 @@ from corral.mysql.servers import quoted, text_literal
 from corral.mysql.sinks.database.checkpoints import selection_of
 from corral.mysql.sinks.database.implied_clauses import ImpliedClauses
 from corral.mysql.sinks.database.marks import has_rows, read_update_times
+from corral.mysql.sinks.database.own_rows import UndecidedError
 from corral.mysql.sinks.database.ownership import EMPTIED, Change, check_taken_tables
 from corral.mysql.sinks.database.row_statements import hidden_value
 from corral.mysql.source.snapshot import Phase, TableState
@@ -26,6 +28,7 @@ if TYPE_CHECKING:
 
     from corral.mysql.schema.changes import Statement
     from corral.mysql.schema.selection import Selection
+    from corral.mysql.sinks.database.own_rows import OwnRows
     from corral.mysql.sinks.database.ownership import Sighting
     from corral.mysql.sinks.database.table_adjustments import TableAdjustments
     from corral.mysql.sinks.database.table_watch import TableWatch
@@ -35,6 +38,7 @@ if TYPE_CHECKING:
 
 _SAMPLE_ROWS: Final = 10_000
 """So that the search for hidden values does not hold up the start of a task."""
+_INHERITED: Final = "the task is new, and continues the checkpoint of an earlier one with its name"
 
 log = logging.getLogger("corral.replicator")
 
@@ -49,10 +53,23 @@ class Treatment(Enum):
     """The table is copied later."""
 
 
+class Start(Enum):
+    """How a run has come to its position."""
+
+    CONTINUED = "continued"
+    INHERITED = "inherited"
+    """The task is new, and has found the checkpoint of an earlier one with its name."""
+    CHOSEN = "chosen"
+    """A person has created or rewound the task, and so vouches for the tables."""
+    CONFIRMED = "confirmed"
+    """A person has rewound the task to its own position. That also accepts the differences that have stopped it."""
+
+
 class CopiedTables:
     """Creates and drops tables for the snapshot, and stores each table's state at the target.
 
     Args:
+        own_rows: None for a two-way task, whose target always has rows that are on their way to the source.
         fills_empty: an empty table that a person has prepared gets a snapshot without a request.
         fills_emptied: so does a copy that others have emptied. Otherwise it is compared with the source.
     """
@@ -65,13 +82,17 @@ class CopiedTables:
         snapshot: Snapshot,
         adjustments: TableAdjustments,
         watch: TableWatch,
+        own_rows: OwnRows | None,
         *,
         fills_empty: bool,
         fills_emptied: bool,
     ) -> None:
         self.watch = watch
+        self._own_rows = own_rows
         self._fills_empty = fills_empty
         self._fills_emptied = fills_emptied
+        self._unfilled: set[TableName] = set()
+        """The tables that may have been emptied, and have got no snapshot."""
         self._source = source
         self._target = target
         self._selection = selection
@@ -120,32 +141,34 @@ class CopiedTables:
 
     # Which tables came from the source. A change is stored with the next commit, unless a method says otherwise.
 
-    def reconcile(self, patterns: list[list[str]], doubt: str = "", *, is_trusted: bool = False) -> None:
+    def reconcile(self, patterns: list[list[str]], start: Start) -> None:
         """At the start of a run: compare with the settings and with the tables that the target has. This commits.
 
         Raises ReplicationError if the settings lead to a table whose rows have missed changes.
-
-        Args:
-            doubt: why no table is known to belong to the checkpoint, if that is so.
-            is_trusted: a person has chosen the position, and so vouches for the tables.
         """
+        is_trusted, watch = start in (Start.CHOSEN, Start.CONFIRMED), self.watch
         stored = self._target.stored_patterns()
         before = selection_of(stored, self._selection) if stored else self._selection
         names = self._source.tables(self._selection)
         known = [*self._complete, *self._pending]
-        seen = self.watch.look([*names, *filter(self._selection.has, known)]) if self.watch.is_active else {}
+        seen = watch.look([*names, *filter(self._selection.has, known)]) if watch.is_active or self._fills_empty else {}
+        marks = dict(self._target.marks.items())
         if self._fills_empty:
-            marks, others = dict(self._target.marks.items()), [name for name in names if name not in self._pending]
+            others = [name for name in names if name not in self._pending]
             raise_for_errors(check_taken_tables(others, self._complete, before, self._selection, marks, seen))
         if not is_trusted:
             self.watch.refuse_reloaded(list(filter(self._selection.has, self._begun())), seen)
         moved = self._leave_tables(known, before)
         taken = self._take_tables([name for name in names if name not in self._pending], seen)
-        self._inspect_at_start(seen, doubt, is_trusted=is_trusted)
+        written = self._inspect_at_start(seen, start) if watch.is_active else []
         for name in () if is_trusted or not stored else sorted({*taken, *moved}):
             # With first_copy = false, a person says that a newly included table is right.
             if before.has(name) and not self.has(name):
-                self.watch.doubt(name, "rename has changed" if name in moved else "the task has not copied it")
+                old, new = marks.get(before.target(name)), watch.mark(name)
+                # RENAME TABLE at the target keeps the id.
+                is_same = old and new and old.identity.table_id and not old.identity.differs_from(new.identity)
+                reason = "rename has changed" if name in moved else "the task has not copied it"
+                watch.doubt(name, reason, is_suspect=not (is_same and name in moved))
         for name in self._complete.intersection(before.with_column_names()):
             self._target.commit()
             self._adjustments.name_columns(name, before.column_names(name))
@@ -156,7 +179,19 @@ class CopiedTables:
         self._target.store_patterns(patterns)
         self._target.commit()
         self._adjustments.adjust_all(self._complete)
-        self.watch.stamp(self._complete)
+        watch.stamp(self._complete)
+        for name in sorted(self._complete) if watch.stops else ():
+            mark = watch.mark(name)
+            if mark and not (mark.has_key or mark.differs) and mark.is_suspect and (name in written or mark.difference):
+                self._refuse_newer_rows(name)
+
+    def _refuse_newer_rows(self, name: TableName) -> None:
+        """Stop before the rows of a table without a key are doubled. A comparison needs the changes applied first."""
+        if self._source.sharing(self._selection, name) or self._target.has_other_writers(self._selection.target(name)):
+            return
+        with suppress(UndecidedError):
+            if rows := self._find_own_rows(name):
+                self.watch.judge(name, f"it has {rows} more than the source had at the checkpoint")
 
     def _leave_tables(self, names: list[TableName], before: Selection) -> set[TableName]:
         """Forget the copies that the settings no longer lead to. Returns the tables that have another one now."""
@@ -198,37 +233,48 @@ class CopiedTables:
         """The tables of which the target has some or all rows."""
         return sorted((*self._complete, *(name for name, each in self._pending.items() if each.phase is Phase.COPYING)))
 
-    def _inspect_at_start(self, seen: Mapping[TableName, Sighting], doubt: str, *, is_trusted: bool) -> None:
+    def _inspect_at_start(self, seen: Mapping[TableName, Sighting], start: Start) -> list[TableName]:
+        """Returns the tables that others have written to while the task did not run."""
         watch, target = self.watch, self._selection.target
-        for name in self._begun() if watch.is_active else ():
+        for name in self._begun():
             if target(name) not in seen and name in self._pending:
                 self._note(name, TableState())
         names = [name for name in self._begun() if target(name) in seen]
         unmarked = {name for name in names if watch.mark(name) is None}
         for name in unmarked:
             watch.take(name, is_made=False, seen=seen[target(name)])
-        if is_trusted:
-            # No position explains an empty table while the source has rows, and a snapshot is right at any position.
-            self.inspect(names if self._fills_emptied else (), seen)
+        if start in (Start.CHOSEN, Start.CONFIRMED):
+            changed = [name for name in names if self._has_changed(name, seen[target(name)])]
             watch.stamp(names)
+            # No position explains an empty table while the source has rows, and a snapshot is right at any position.
+            self.inspect(names, seen, changed)
             for name in names:
-                watch.accept(name)
-            return
-        written_s, committed_s = (
-            read_update_times(self._target.query, set(map(target, names))),
-            self._target.committed_s,
-        )
-        for name in names:
-            is_written = written_s.get(target(name), 0) > committed_s
-            if doubt:
-                watch.doubt(name, doubt)
-            elif is_written and (schema := self._target.tables.schema(target(name))) and not schema.key:
-                # With a key, a change that meets another row is a conflict, and a repair is possible.
-                watch.doubt(name, "others have written to it while the task did not run")
+                watch.accept(name, is_on_purpose=start is Start.CONFIRMED)
+            return []
+        written_s = read_update_times(self._target.query, set(map(target, names)))
+        committed_s = self._target.committed_s
+        written = [name for name in names if written_s.get(target(name), 0) > committed_s]
+        for name in names if start is Start.INHERITED else ():
+            watch.doubt(name, _INHERITED, is_suspect=name in written)
+        for name in written:
+            # With a key, a change that meets another row is a conflict, and a repair is possible.
+            if (mark := watch.mark(name)) and not mark.has_key:
+                watch.doubt(name, "others have written to it while the task did not run", is_suspect=False)
         recent = {name for name in names if written_s.get(target(name), 0) >= committed_s}
-        # A run that repeats or skips a transaction takes no snapshot, and only doubts an emptied table.
+        # A run that has repeated or skipped a transaction may have only doubted an emptied table.
         doubted = {name for name in names if (mark := watch.mark(name)) and mark.doubt}
         self.inspect(names, seen, unmarked | recent | doubted)
+        return written
+
+    def _has_changed(self, name: TableName, sighting: Sighting) -> bool:
+        mark = self.watch.mark(name)
+        return mark is not None and sighting.change_since(mark) is not Change.NONE
+
+    def resume_filling(self) -> None:
+        """From now on, a copy that others have emptied gets a snapshot, if the settings allow snapshots."""
+        self._fills_emptied = self._fills_empty
+        names = [name for name in self._begun() if name in self._unfilled]
+        self.inspect(names, suspects=names)
 
     def inspect(
         self,
@@ -248,7 +294,11 @@ class CopiedTables:
             if sighting is None or sighting.has_rows or not (name in changes or name in suspects):
                 continue
             is_emptied = changes.get(name) is Change.EMPTIED
-            if not self._fills_emptied or self._source.sharing(self._selection, name):
+            # If another task has deleted its last row, a snapshot would meet that task's next one.
+            mark = self.watch.mark(name)
+            is_drained = mark is not None and sighting.may_be_drained(mark) and not mark.difference
+            if not self._fills_emptied or is_drained or self._source.sharing(self._selection, name):
+                self._unfilled.add(name)
                 if is_emptied:
                     self.watch.doubt(name, EMPTIED)
             elif is_emptied or (self._source.schema(name) and has_rows(self._source.query, name)):
@@ -326,8 +376,8 @@ class CopiedTables:
     def discard(self, name: TableName, reason: str | None) -> None:
         """Drop a table at the target, and copy it again if the source has it. This commits.
 
-        Raises ReplicationError if the target has columns of its own. Without a ``reason``, they are dropped, too: a
-        person has asked for it, or the source has removed the table.
+        Raises ReplicationError if the target has columns or rows of its own. Without a ``reason``, they are dropped,
+        too: a person has asked for it, or the source has removed the table.
         """
         self._keep_own_parts(name, reason)
         self.store(name, TableState(Phase.CREATING))
@@ -365,7 +415,7 @@ class CopiedTables:
         Returns the own indexes that a snapshot must add. Raises ReplicationError if own values would be left behind.
         """
         shape = read_target_shape(self._target.query, self._selection, successor) if successor else {}
-        self.refuse_loss(name, "another table takes its name at the source", shape)
+        self._refuse_loss_of_columns(name, "another table takes its name at the source", shape)
         parts = {part: text for part, text in self.watch.own_parts(name).items() if part not in shape}
         if successor is None:
             return parts
@@ -373,8 +423,30 @@ class CopiedTables:
         self.watch.note_own_parts(successor)
         return {}
 
-    def refuse_loss(self, name: TableName, reason: str, apart_from: Collection[str] = ()) -> None:
-        """Raises ReplicationError if a new snapshot would remove values that only the target has."""
+    def refuse_loss(self, name: TableName, reason: str) -> None:
+        """Raises ReplicationError if a new snapshot would remove values or rows that only the target has."""
+        self._refuse_loss_of_columns(name, reason)
+        self.refuse_loss_of_rows(name, reason)
+
+    def _find_own_rows(self, name: TableName) -> str:
+        return self._own_rows.find(name) if self._own_rows and self.is_complete(name) else ""
+
+    def refuse_loss_of_rows(self, name: TableName, reason: str) -> None:
+        """Raises ReplicationError if a copy that must be replaced has rows that only the target has."""
+        table = self._selection.target(name)
+        try:
+            rows = self._find_own_rows(name)
+        except UndecidedError as error:
+            log.warning("if %s has rows that the source never had or has purged, it loses them now: %s", table, error)
+            return
+        if rows:
+            raise ReplicationError(
+                f"the copy of {name} must be replaced, because {reason}. That would remove rows that only the target"
+                f" has ({rows}): save them, drop {table}, and start the task again."
+                " Or make the change there, and `task skip` the transaction if there is one"
+            )
+
+    def _refuse_loss_of_columns(self, name: TableName, reason: str, apart_from: Collection[str] = ()) -> None:
         if columns := self._own_columns(name, apart_from):
             raise ReplicationError(
                 f"the copy of {name} must be replaced, because {reason}. That would remove the values that only the"
@@ -387,7 +459,13 @@ class CopiedTables:
         """Whether a new snapshot of a table would lose nothing."""
         if not self.watch.is_active or self._source.sharing(self._selection, name):
             return False
-        return not self._own_columns(name) and not self.watch.note_own_rows(name)
+        try:
+            if self._find_own_rows(name):
+                self.watch.note_differing(name)
+        except UndecidedError:
+            return False
+        mark = self.watch.mark(name)
+        return not (mark and mark.differs) and not self._own_columns(name)
 
     def can_create(self, name: TableName) -> bool:
         """Whether the target takes the definition that a table has at the source now. There must be no transaction."""
@@ -400,8 +478,8 @@ class CopiedTables:
         statement = parse_statement(definition, name.schema)
         text = self._implied.for_table(statement).replace(quoted(*self._selection.target(name)), quoted(*trial), 1)
         drop = f"DROP TABLE IF EXISTS {quoted(*trial)}"
-        self._target.change_schema(drop)
         try:
+            self._target.change_schema(drop)
             self._target.change_schema(text)
         except RefusedChangeError:
             return False

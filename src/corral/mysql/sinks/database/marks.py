@@ -25,6 +25,8 @@ class Identity(NamedTuple):
     table_id: int = 0
     """InnoDB's id, which TRUNCATE changes, too. The user sees it only with the privilege PROCESS."""
     server: str = ""
+    host: str = ""
+    """The nodes of a Galera cluster have one ``server``. A container may get another host at each start."""
 
     def differs_from(self, other: Identity) -> bool:
         """Whether the table was replaced or rebuilt. OPTIMIZE TABLE and a restore of the server also do that."""
@@ -44,12 +46,16 @@ class Mark:
     identity: Identity = field(default_factory=Identity)
     has_rows: bool = False
     """True only if the task's own changes cannot have emptied the table."""
-    has_own_rows: bool = False
-    """Whether it was found to have rows that the source lacks, as an archive has. Then those are no difference."""
+    generation: int = 0
+    """Grows when a task finds the rows of other tasks gone. Theirs is then lower, until they have noticed that."""
+    differs: bool = False
+    """Whether rows are missing or added on purpose, as in an archive. Then comparisons count only changed values."""
     is_left: bool = False
     """Whether the settings have taken the task away from this table, so that it misses changes."""
     doubt: str = ""
     """Why the rows may not be those of the checkpoint, until a comparison with the source has decided that."""
+    is_suspect: bool = False
+    """Whether there is evidence for the doubt. Without it, rows may differ on purpose, so the task only warns."""
     difference: str = ""
     """What the last such comparison has found."""
     is_altered: bool = False
@@ -64,6 +70,11 @@ class Mark:
     """Those that a person has dropped at the target."""
     carried: dict[str, str] = field(default_factory=dict)
     """While the table is copied again: the definitions of its own parts, which the new table gets, too."""
+
+    @property
+    def has_key(self) -> bool:
+        """Whether the table has a primary key, or another unique index that makes a repeated insert fail."""
+        return any(text.startswith("UNIQUE") for text in (*self.made.values(), *self.own.values()))
 
     def to_json(self) -> str:
         """As it is stored."""
@@ -85,6 +96,8 @@ class Marks:
         self._touched: set[TableName] = set()
         self._least_rows: dict[TableName, int] = {}
         """How many rows each table has at least. With this, ``has_rows`` rarely changes in a busy table."""
+        self.written: set[TableName] = set()
+        """The tables that the task has written to since it has inspected them. This is not stored."""
 
     def load(self, marks: Mapping[TableName, Mark]) -> None:
         """Take what the previous run has committed."""
@@ -152,7 +165,10 @@ def read_identities(
     created = _read_times(run, tables, "create_time")
     rows = read_table_ids(run, server, created) if with_ids and created else None
     ids = {name.decode(): int(table_id) for name, table_id in rows or ()}
-    return {table: Identity(at_s, ids.get("/".join(table), 0), server.identity) for table, at_s in created.items()}
+    host = b":".join(run("SELECT @@hostname, @@port")[0]).decode(errors="replace") if created else ""
+    return {
+        table: Identity(at_s, ids.get("/".join(table), 0), server.identity, host) for table, at_s in created.items()
+    }
 
 
 def read_update_times(run: Callable[[str], Any], tables: Collection[TableName]) -> dict[TableName, int]:

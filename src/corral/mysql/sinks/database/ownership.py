@@ -8,18 +8,23 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from corral.mysql.findings import Finding, some
 from corral.mysql.schema.selection import OWN_DATABASE, TableName
 from corral.mysql.schema.shapes import read_target_shape
-from corral.mysql.sinks.database.marks import has_rows, read_creation_time, read_identities, read_update_times
+from corral.mysql.sinks.database.checkpoints import read_other_marks
+from corral.mysql.sinks.database.marks import Mark, has_rows, read_creation_time, read_identities, read_update_times
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 
     from corral.mysql.schema.selection import Selection
     from corral.mysql.servers import Server
-    from corral.mysql.sinks.database.marks import Identity, Mark
+    from corral.mysql.sinks.database.marks import Identity
     from corral.system.clock import Clock
 
 REPLACED: Final = "it was replaced or rebuilt at the target"
 EMPTIED: Final = "it was emptied at the target"
+REFILLED: Final = "another task that writes to it has found it empty"
+UNLESS_ON_PURPOSE: Final = (
+    "unless the rows differ on purpose, run `corral replicator task snapshot TASK DATABASE.TABLE --zookeeper HOST:PORT`"
+)
 AFTER_DIFFERENCE: Final = (
     "if the rows differ on purpose, as in an archive, `task rewind` to the task's own position. If the target was"
     " loaded from a dump, load it again and `task rewind` to the position of the dump. To replace all its rows, drop or"
@@ -36,6 +41,8 @@ class Change(Enum):
     NONE = "none"
     EMPTIED = "emptied"
     """The table had rows, and has none."""
+    REFILLED = "refilled"
+    """Another task has found the table empty. The rows that it has now may be only that task's."""
     REPLACED = "replaced"
     """The table is another one, or the same one after a rebuild. Only its rows can tell."""
 
@@ -45,22 +52,54 @@ class Sighting(NamedTuple):
 
     identity: Identity
     has_rows: bool
+    others: Sequence[Mark] = ()
+    """The marks of other tasks."""
+
+    @property
+    def generation(self) -> int:
+        """The latest :attr:`Mark.generation` of the other tasks."""
+        return max((other.generation for other in self.others), default=0)
 
     def change_since(self, mark: Mark) -> Change:
         """What has happened to the table since the task has marked it."""
         if mark.has_rows and not self.has_rows:
             return Change.EMPTIED
+        if self.generation > mark.generation:
+            return Change.REFILLED
         return Change.REPLACED if mark.identity.differs_from(self.identity) else Change.NONE
+
+    def may_be_drained(self, mark: Mark) -> bool:
+        """Whether another task may have deleted the last row, because its source has."""
+        return any(not (each.has_rows or each.is_left) and each.generation == mark.generation for each in self.others)
+
+    def new_mark(self, origin: TableName, *, is_made: bool = False, is_left: bool = False) -> Mark:
+        """The first mark of the table. If it lacks the rows of other tasks, its generation tells them."""
+        has_lost_rows = not self.has_rows and any(is_made or other.has_rows for other in self.others)
+        return Mark(origin, self.identity, self.has_rows, self.generation + has_lost_rows, is_left=is_left)
+
+    def update(self, mark: Mark) -> bool:
+        """Make a mark describe the table as it is. Returns whether that has changed the mark."""
+        is_first_to_notice = self.change_since(mark) is Change.EMPTIED and not self.may_be_drained(mark)
+        before = mark.identity, mark.has_rows, mark.generation
+        mark.identity, mark.has_rows = self.identity, self.has_rows
+        mark.generation = max(mark.generation + is_first_to_notice, self.generation)
+        return before != (mark.identity, mark.has_rows, mark.generation)
 
     def is_abandoned(self, mark: Mark | None) -> bool:
         """Whether this is a copy that the task has left earlier, and whose rows have missed changes since."""
         return mark is not None and mark.is_left and self.has_rows and self.change_since(mark) is Change.NONE
 
 
-def look_at(run: Callable[[str], Any], server: Server, tables: Collection[TableName]) -> dict[TableName, Sighting]:
+def look_at(
+    run: Callable[[str], Any], server: Server, task: str, tables: Collection[TableName]
+) -> dict[TableName, Sighting]:
     """Those of these tables that the target has."""
     identities = read_identities(run, server, tables)
-    return {table: Sighting(identity, has_rows(run, table)) for table, identity in identities.items()}
+    filled = {table for table in identities if has_rows(run, table)}
+    others = read_other_marks(run, task, identities)
+    # Another task may have written a row since, and then its mark no longer explains the empty table.
+    filled.update(table for table in identities.keys() - filled if others[table] and has_rows(run, table))
+    return {table: Sighting(identity, table in filled, others[table]) for table, identity in identities.items()}
 
 
 class InspectionTimer:
@@ -103,6 +142,33 @@ def check_taken_tables(
             yield Finding(True, problem, remedy)
 
 
+def find_loaded(
+    run: Callable[[str], Any], marks: Mapping[TableName, Mark], seen: Mapping[TableName, Sighting], committed_s: int
+) -> list[TableName]:
+    """The tables that were replaced, and have got rows since the task's commit at ``committed_s``.
+
+    A rebuild in place writes no rows. After a failover or a restore of the whole target, the checkpoint has come with
+    the rows.
+    """
+    replaced = {}
+    for table in marks.keys() & seen.keys():
+        before, now = marks[table].identity, seen[table].identity
+        is_same_server = (before.server, before.host) == (now.server, now.host)
+        # A task that has marked the new table explains the writes. A deleted task has not.
+        is_shared = any(not (other.is_left or other.identity.differs_from(now)) for other in seen[table].others)
+        is_replaced = before.differs_from(now) and not marks[table].is_left
+        if is_replaced and is_same_server and seen[table].has_rows and not is_shared:
+            replaced[table] = now.created_s
+    if not replaced or read_creation_time(run, TableName(OWN_DATABASE, "tasks")) > committed_s:
+        return []
+    # These times are whole seconds. In that of the commit, the task itself has written to a table that is older.
+    return sorted(
+        table
+        for table, written_s in read_update_times(run, replaced).items()
+        if written_s > committed_s or written_s == committed_s <= replaced[table]
+    )
+
+
 def check_reloaded(
     run: Callable[[str], Any],
     selection: Selection,
@@ -111,25 +177,18 @@ def check_reloaded(
     seen: Mapping[TableName, Sighting],
     committed_s: int,
 ) -> Iterator[Finding]:
-    """Whether copies were loaded again after the task's last commit. The changes since then would be applied twice.
+    """Whether tables without a key were loaded again after the task's last commit. Their rows would be doubled.
 
-    A rebuild writes no rows, and a person's ALTER TABLE changes the shape. After a failover or a restore of the whole
-    target, the checkpoint has come with the rows. In these cases, only a comparison can tell.
+    A person's ALTER TABLE changes the shape. With a key, a comparison can tell a load from a rebuild that copies rows.
     """
-    replaced = {}
-    for name in names:
-        mark, sighting = marks.get(table := selection.target(name)), seen.get(table)
-        if mark is None or mark.is_left or sighting is None or mark.identity.server != sighting.identity.server:
-            continue
-        if sighting.has_rows and sighting.change_since(mark) is Change.REPLACED:
-            replaced[table] = name
-    if not replaced or read_creation_time(run, TableName(OWN_DATABASE, "tasks")) > committed_s:
-        return
+    copies = {selection.target(name): name for name in names}
+    keyless = {table: marks[table] for table in copies.keys() & marks.keys() if not marks[table].has_key}
+    loaded = find_loaded(run, keyless, seen, committed_s)
     reloaded = [
         table
-        for table, written_s in read_update_times(run, replaced).items()
+        for table, written_s in (read_update_times(run, loaded).items() if loaded else ())
         if written_s > committed_s
-        and read_target_shape(run, selection, replaced[table]) == marks[table].made | marks[table].own
+        and read_target_shape(run, selection, copies[table]) == marks[table].made | marks[table].own
     ]
     if reloaded:
         problem = f"the checkpoint does not belong to these tables, which were loaded again since: {some(reloaded)}"
@@ -147,9 +206,13 @@ def check_record_targets(
         if table not in seen:
             continue
         mark, previous = marks.get(table), earlier.get(name, table)
+        change = seen[table].change_since(mark) if mark and not mark.is_left else Change.NONE
         if previous != table and (seen[table].is_abandoned(mark) or marks[previous].has_rows > seen[table].has_rows):
             yield Finding(True, f"rename leads {name} to {table}, which lacks the records that {previous} got", remedy)
-        elif mark is not None and not mark.is_left and seen[table].change_since(mark) is Change.EMPTIED:
-            yield Finding(True, f"{table} lacks the records before the checkpoint, because {EMPTIED}", remedy)
-        elif previous != table or (mark is not None and seen[table].change_since(mark) is Change.REPLACED):
+        elif mark is not None and change in (Change.EMPTIED, Change.REFILLED):
+            is_emptied = change is Change.EMPTIED
+            is_certain = mark.has_rows and not (is_emptied and seen[table].may_be_drained(mark))
+            problem = f"{table} {'lacks the' if is_certain else 'may lack'} records before the checkpoint"
+            yield Finding(is_certain, f"{problem}, because {EMPTIED if is_emptied else REFILLED}", remedy)
+        elif previous != table or change is Change.REPLACED:
             yield Finding(False, f"{table} may lack records before the checkpoint, because {REPLACED}", remedy)

@@ -262,6 +262,8 @@ class SchemaApplier:
         is_swap = bool(kept) and set(kept) == set(kept.values())
         if (is_alter and self._why_unrepeatable(change)) or (is_swap and self._is_in_doubt(change, statement.tables)):
             kept = {}
+        if statement.swapped is not None and not self._is_repeated(change):
+            self._tables.refuse_loss_of_rows(statement.swapped, "an online schema change replaces it at the source")
         carried = {} if self._is_repeated(change) else self._pass_own_parts(moves, kept)
         if kept and is_alter:
             self._tables.create_database(statement.tables[-1])

@@ -19,8 +19,10 @@ from corral.mysql.sinks.base import Sink
 from corral.mysql.sinks.database.added_tables import AddedTables
 from corral.mysql.sinks.database.cascades import Cascades
 from corral.mysql.sinks.database.checkpoints import read_checkpoint
-from corral.mysql.sinks.database.copied_tables import CopiedTables, Treatment
+from corral.mysql.sinks.database.copied_tables import CopiedTables, Start, Treatment
+from corral.mysql.sinks.database.empty_copies import EmptyCopies
 from corral.mysql.sinks.database.loop_prevention import LoopPrevention
+from corral.mysql.sinks.database.own_rows import OwnRows
 from corral.mysql.sinks.database.ownership import InspectionTimer
 from corral.mysql.sinks.database.reconciliation import Reconciliation
 from corral.mysql.sinks.database.schema_applier import SchemaApplier
@@ -76,10 +78,11 @@ class DatabaseSink(Sink):
         # In a bidirectional task, a table may be missing because its DROP is on the way to the source.
         fills_empty = settings.first_copy and not settings.two_way
         stops = settings.conflicts is ConflictRule.STOP
-        self._watch = watch = TableWatch(source, target, selection, is_active=not settings.two_way, stops=stops)
+        self._watch = watch = TableWatch(source, target, selection, is_two_way=settings.two_way, stops=stops)
         self.doubts = watch.doubts
         # A skip, and the repetition of a run, are about one transaction. A snapshot would make it another one.
-        fills_emptied = fills_empty and not (context.skips or context.is_careful)
+        self._fills_from = source.log_end().place if context.skips or context.is_careful else None
+        """Emptied tables get snapshots from here on: the end of the binlog at the start. None: they do already."""
         self._tables = tables = CopiedTables(
             source,
             target,
@@ -87,12 +90,15 @@ class DatabaseSink(Sink):
             self._snapshot,
             adjustments,
             watch,
+            None if settings.two_way else OwnRows(source, target, selection, settings.replica_id),
             fills_empty=fills_empty,
-            fills_emptied=fills_emptied,
+            fills_emptied=fills_empty and self._fills_from is None,
         )
         self._alignment = ShapeAlignment(source, target, selection, tables, adjustments)
         self._inspections = InspectionTimer(self._clock)
-        self._is_reconciled = self._is_trusted = False
+        self._is_reconciled = False
+        self._start = Start.CONTINUED
+        self._empty_copies = EmptyCopies(source, target, selection) if settings.two_way else None
         self._ddl = SchemaApplier(source, target, selection, tables, adjustments, is_two_way=settings.two_way)
         self._cascades = Cascades(source, target, selection, tables, is_two_way=settings.two_way)
         self._file, self._offset = "", 4
@@ -126,6 +132,7 @@ class DatabaseSink(Sink):
         if stored is not None and stored.gtids == position.gtids:
             # A person who names this position in a rewind does not name its announcements.
             position = replace(position, announced=stored.announced)
+            self._start = Start.CONFIRMED if self._start is Start.CHOSEN else self._start
         self._target.position = position
         self._loops.announced = position.announced
         if is_new:
@@ -136,7 +143,7 @@ class DatabaseSink(Sink):
                 database = quoted(self._selection.target_database(schema))
                 self._target.change_schema(f"CREATE DATABASE IF NOT EXISTS {database} COLLATE {collation}")
             self._tables.store_pending()
-        self._is_trusted |= is_new
+            self._start = Start.CHOSEN
         self._alignment.resume()
         if not self.is_recovering:
             self._reconcile()
@@ -145,14 +152,14 @@ class DatabaseSink(Sink):
         notes = self._context.notes
         # Earlier versions have stored neither the notes nor the origin.
         is_heir = notes is not None and notes.read() != _HAS_BEGUN and self.checkpoint.start_at is not None
-        doubt = "the task is new, and continues the checkpoint of an earlier one with its name" if is_heir else ""
-        self._tables.reconcile(self._settings.patterns, doubt, is_trusted=self._is_trusted)
+        start = Start.INHERITED if is_heir and self._start is Start.CONTINUED else self._start
+        self._tables.reconcile(self._settings.patterns, start)
         self._is_reconciled = True
         if notes is not None and notes.read() != _HAS_BEGUN:
             notes.write(_HAS_BEGUN, now=True)
 
     def note_rewound(self) -> None:
-        self._is_trusted = True
+        self._start = Start.CHOSEN
 
     def close(self) -> None:
         self._target.close()
@@ -249,6 +256,7 @@ class DatabaseSink(Sink):
         is_parent = event.change is Change.DELETE and self._source.foreign_keys(self._selection).is_parent(name)
         for child in self._source.foreign_keys(self._selection).effects(name, None) if is_parent else ():
             self._target.marks.count_rows(self._target_name(child), None)
+            self._target.marks.written.add(self._target_name(child))
         if self._tables.treatment(name) is Treatment.PARTLY:
             self._unchanged.discard(name)
             self._target.apply_partly(event, target)
@@ -315,13 +323,21 @@ class DatabaseSink(Sink):
             self._target.commit()
             self._reconcile()
         if self._is_reconciled:
-            self._inspections.run_if_due(self._tables.inspect)
+            if self._fills_from is not None and position.place >= self._fills_from:
+                self._fills_from = None
+                self._tables.resume_filling()
+            self._inspections.run_if_due(self._inspect)
             self._alignment.align(position)
         names = [] if self._added is None else self._added.found(position)
         for name in names:
             self._tables.add(name)
         if names:
             self._target.commit()
+
+    def _inspect(self) -> None:
+        self._tables.inspect()
+        if self._empty_copies is not None:
+            self._empty_copies.warn(name for names in self._tables.origins().values() for name in names)
 
     def end_doubt(self, name: TableName, difference: str) -> None:
         self._watch.judge(name, difference)

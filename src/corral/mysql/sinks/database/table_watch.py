@@ -5,25 +5,42 @@ from __future__ import annotations
 import logging
 from dataclasses import replace
 from itertools import count
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
+
+import pymysql
+from pymysql.constants import ER
 
 from corral.mysql.errors import ReplicationError
 from corral.mysql.findings import raise_for_errors
 from corral.mysql.schema.definitions import show_create_table
 from corral.mysql.schema.shapes import PRIMARY, is_index, part_definitions, read_source_shape, read_target_shape
-from corral.mysql.servers import quoted
+from corral.mysql.schema.statement_tokens import with_other_names
+from corral.mysql.sinks.database.checkpoints import read_other_marks
 from corral.mysql.sinks.database.marks import Identity, Mark, has_rows, read_identities
-from corral.mysql.sinks.database.ownership import AFTER_DIFFERENCE, REPLACED, Change, check_reloaded, look_at
-from corral.mysql.source.later_changes import may_lose_rows
-from corral.mysql.source.privileges import is_denied
+from corral.mysql.sinks.database.ownership import (
+    AFTER_DIFFERENCE,
+    REFILLED,
+    REPLACED,
+    UNLESS_ON_PURPOSE,
+    Change,
+    Sighting,
+    check_reloaded,
+    find_loaded,
+    look_at,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
     from corral.mysql.schema.selection import Selection, TableName
-    from corral.mysql.sinks.database.ownership import Sighting
     from corral.mysql.sinks.database.target import Target
     from corral.mysql.source.database import Source
+
+_OF_OTHER_DEFINITIONS: Final = (
+    *(ER.NO_SUCH_TABLE, ER.BAD_FIELD_ERROR, ER.TABLEACCESS_DENIED_ERROR, ER.COLUMNACCESS_DENIED_ERROR),
+    *(ER.CANT_AGGREGATE_2COLLATIONS, 1412, 1525),
+)
+"""The errors of a query for a key after DDL or a REVOKE. 1412: DDL during the transaction. 1525: a wrong date."""
 
 log = logging.getLogger("corral.replicator")
 
@@ -31,21 +48,31 @@ log = logging.getLogger("corral.replicator")
 class TableWatch:
     """Methods take the names of the source. They change only marks, which the caller commits.
 
+    A doubt has a table compared with the source. A target may differ on purpose, and maintenance also changes the
+    identity of a table. So a difference stops the task only if there is evidence that the rows are other ones.
+
     Args:
-        is_active: False for a two-way task, whose target others change by design. Then no table gets a mark.
+        is_two_way: others change the target by design, so no table gets a mark.
         stops: whether rows that differ stop the task. With a rule for conflicts, others may write to the target.
     """
 
-    def __init__(self, source: Source, target: Target, selection: Selection, *, is_active: bool, stops: bool) -> None:
+    def __init__(self, source: Source, target: Target, selection: Selection, *, is_two_way: bool, stops: bool) -> None:
         self._source = source
         self._target = target
         self._marks = target.marks
         self._selection = selection
-        self.is_active = is_active
-        self._stops = stops
+        self._is_two_way = is_two_way
+        self.stops = stops
         self.doubts: dict[TableName, int] = {}
         """The tables to compare with the source. A number changes when an earlier comparison no longer counts."""
         self._numbers = count()
+        self._last_rows: dict[TableName, str] = {}
+        """The condition for the row that had the highest key at the last inspection, by the table of the target."""
+
+    @property
+    def is_active(self) -> bool:
+        """Whether tables get marks."""
+        return not self._is_two_way and self._target.keeps_marks
 
     def mark(self, name: TableName) -> Mark | None:
         """The mark of a table's copy, unless the task has left that copy."""
@@ -60,7 +87,8 @@ class TableWatch:
 
     def look(self, names: Collection[TableName]) -> dict[TableName, Sighting]:
         """The copies that exist, by their names at the target."""
-        return look_at(self._target.query, self._target.server, set(map(self._selection.target, names)))
+        target = self._target
+        return look_at(target.query, target.server, target.task, set(map(self._selection.target, names)))
 
     def take(self, name: TableName, *, is_made: bool, is_repeated: bool = False, seen: Sighting | None = None) -> None:
         """Mark a table that the task has created (``is_made``), or has found at the target.
@@ -78,9 +106,10 @@ class TableWatch:
         }
         if seen is None:
             identities = read_identities(self._target.query, self._target.server, [table], with_ids=False)
-            mark = Mark(name, identities.get(table, Identity()))
-        else:
-            mark = Mark(name, *seen)
+            others = read_other_marks(self._target.query, self._target.task, [table])[table]
+            is_filled = bool(others) and has_rows(self._target.query, table)
+            seen = Sighting(identities.get(table, Identity()), is_filled, others)
+        mark = seen.new_mark(name, is_made=is_made)
         mark.made, mark.own = made, {part: text for part, text in theirs.items() if part not in made}
         mark.omitted = [part for part, text in ours.items() if theirs.get(part) != text]
         self.store(name, mark)
@@ -91,7 +120,7 @@ class TableWatch:
         seen = self.look(marks)
         for name, mark in marks.items():
             if sighting := seen.get(self._selection.target(name)):
-                mark.identity, mark.has_rows = sighting
+                sighting.update(mark)
                 self.store(name, mark)
 
     def note_copied(self, name: TableName) -> None:
@@ -111,60 +140,84 @@ class TableWatch:
     def inspect(self, names: Collection[TableName], seen: Mapping[TableName, Sighting]) -> dict[TableName, Change]:
         """Compare tables with their marks, and doubt those that were replaced. Returns those that have changed."""
         changes: dict[TableName, Change] = {}
-        for name in names:
-            mark, sighting = self.mark(name), seen.get(self._selection.target(name))
-            if mark is None or sighting is None:
-                continue
+        copies = {name: table for name in names if self.mark(name) and (table := self._selection.target(name)) in seen}
+        # The time of the last write tells nothing if the task has written, too.
+        idle = {table: mark for table in {*copies.values()} - self._marks.written if (mark := self._marks.get(table))}
+        loaded = find_loaded(self._target.query, idle, seen, self._target.committed_s)
+        for name, table in copies.items():
+            mark, sighting = self._marks.get(table), seen[table]
+            assert mark is not None
             if (change := sighting.change_since(mark)) is not Change.NONE:
                 changes[name] = change
-            if sighting != (mark.identity, mark.has_rows):
-                mark.identity, mark.has_rows = sighting
+            if sighting.update(mark):
                 self.store(name, mark)
-            if change is Change.REPLACED:
-                self.doubt(name, REPLACED)
+            if change is Change.REFILLED:
+                self.doubt(name, REFILLED)
+            elif change is Change.REPLACED:
+                is_loaded = table in loaded and not self._is_altered_by_person(name, mark)
+                self.doubt(name, REPLACED, is_suspect=is_loaded or self._has_lost_last_row(name))
             elif mark.doubt and name not in self.doubts:
                 self.doubts[name] = next(self._numbers)
+            if table in self._marks.written or name in changes or table not in self._last_rows:
+                self._last_rows[table] = self._find_last_row(table)
+            self._marks.written.discard(table)
         return changes
+
+    def _is_altered_by_person(self, name: TableName, mark: Mark) -> bool:
+        """Whether a table has a column or an index that no dump of either side has. ALTER TABLE may copy the rows."""
+        known = {*mark.made.items(), *mark.own.items()}
+        known.update(read_source_shape(self._source.query, self._selection, name).items())
+        return mark.has_key and not read_target_shape(self._target.query, self._selection, name).items() <= known
+
+    def _find_last_row(self, table: TableName) -> str:
+        try:
+            return self._target.tables.find_last_row(table)
+        except pymysql.MySQLError as error:
+            if error.args[0] not in _OF_OTHER_DEFINITIONS:
+                raise
+            return ""
+
+    def _has_lost_last_row(self, name: TableName) -> bool:
+        """Whether a copy has lost a row that the source has. Pruning keeps the highest key; an old dump lacks it."""
+        table = self._selection.target(name)
+        condition = self._last_rows.get(table)
+        old_names = {new.lower(): old for old, new in self._selection.column_names(name).items()}
+        try:
+            if not condition or has_rows(self._target.query, table, condition):
+                return False
+            return has_rows(self._source.query, name, with_other_names(condition, old_names))
+        except pymysql.MySQLError as error:
+            if error.args[0] not in _OF_OTHER_DEFINITIONS:
+                raise
+            return False
 
     def refuse_reloaded(self, names: Collection[TableName], seen: Mapping[TableName, Sighting]) -> None:
         """Raises ReplicationError if tables were loaded again since the checkpoint."""
-        if self._stops:
+        if self.stops:
             marks, committed_s = dict(self._marks.items()), self._target.committed_s
             raise_for_errors(check_reloaded(self._target.query, self._selection, names, marks, seen, committed_s))
 
     def leave(self, origins: Mapping[TableName, TableName]) -> None:
         """Note that the settings no longer lead to these tables of the target, each of which has its origin."""
-        seen = look_at(self._target.query, self._target.server, origins) if self.is_active else {}
+        target = self._target
+        seen = look_at(target.query, target.server, target.task, origins) if self.is_active else {}
         for table, name in origins.items():
-            self._marks.put(table, Mark(name, *seen[table], is_left=True) if table in seen else None)
+            self._marks.put(table, seen[table].new_mark(name, is_left=True) if table in seen else None)
 
-    def note_own_rows(self, name: TableName) -> bool:
-        """Whether a copy has more rows than the source and its binlog explain. This counts the rows of both sides."""
-        mark, table, source = self.mark(name), self._selection.target(name), self._source
-        if mark is None or is_denied(source, name) or not source.schema(name) or not self._target.tables.schema(table):
-            return False
-        ((ours,),) = source.query(f"SELECT COUNT(*) FROM {quoted(*name)}")
-        if not self._target.query(f"SELECT 1 FROM {quoted(*table)} LIMIT {int(ours)}, 1"):
-            return False
-        keys = source.foreign_keys(self._selection)
-        parents = {key.parent for key in keys.keys if name in keys.effects(key.parent, None)}
-        position = self._target.position
-        # After a rewind to GTIDs or a failover, the place in the binlog is unknown. Then the rows are kept.
-        can_tell = position.file and position.server == source.server.identity
-        if can_tell and not self._target.has_other_writers(table) and may_lose_rows(source, name, parents, position):
-            return False
-        log.info("%s has rows that the source lacks", table)
-        mark.has_own_rows = True
-        self.store(name, mark)
-        return True
+    def note_differing(self, name: TableName) -> None:
+        """Note that rows are missing from a copy, or added to it, on purpose."""
+        if mark := self.mark(name):
+            mark.differs = True
+            self.store(name, mark)
 
     # Doubts
 
-    def doubt(self, name: TableName, reason: str) -> None:
-        """Have a table compared with the source."""
+    def doubt(self, name: TableName, reason: str, *, is_suspect: bool = True) -> None:
+        """Have a table compared with the source. See :attr:`Mark.is_suspect`."""
         if mark := self.mark(name):
             log.info("%s will be compared with the source, because %s", name, reason)
-            mark.doubt = mark.doubt or reason
+            if not mark.doubt or is_suspect > mark.is_suspect or reason == REFILLED:
+                mark.doubt, mark.is_suspect = reason, is_suspect
             self.doubts[name] = next(self._numbers)
             self.store(name, mark)
 
@@ -172,24 +225,28 @@ class TableWatch:
         """End the doubt about a table."""
         self.doubts.pop(name, None)
         if mark := self.mark(name):
-            self.store(name, replace(mark, doubt="", difference=""))
+            self.store(name, replace(mark, doubt="", is_suspect=False, difference=""))
 
-    def accept(self, name: TableName) -> None:
-        """A person vouches for a table. Rows that only the target has then stop the task no second time."""
-        if (mark := self.mark(name)) and mark.difference:
-            self.note_own_rows(name)
+    def accept(self, name: TableName, *, is_on_purpose: bool) -> None:
+        """A person vouches for a table by a rewind. ``is_on_purpose``: for its known difference, too."""
+        mark = self.mark(name)
+        if mark is not None and mark.is_suspect and not mark.difference:
+            # The task may have applied old changes to newer rows before it has stopped.
+            self.doubts[name] = next(self._numbers)
+            return
+        if mark is not None and mark.difference and is_on_purpose:
+            self.note_differing(name)
         self.trust(name)
 
     def judge(self, name: TableName, difference: str) -> None:
-        """Take the result of a comparison, and commit it. Raises ReplicationError if the rows differ."""
+        """Take the result of a comparison, and commit it. Raises ReplicationError if the rows of a suspect differ."""
         mark = self.mark(name)
-        if mark is None or not (difference and self._stops):
+        if mark is None or not (difference and self.stops and mark.is_suspect):
             if mark is not None and difference:
-                log.warning(
-                    "%s", describe_difference(self._selection.target(name), replace(mark, difference=difference))
-                )
+                problem = describe_difference(self._selection.target(name), replace(mark, difference=difference))
+                log.warning("%s: %s", problem, UNLESS_ON_PURPOSE)
             elif mark is not None:
-                log.info("%s has the rows of the source", name)
+                log.info("%s has the rows of the source%s", name, ", apart from intended differences" * mark.differs)
             self.trust(name)
             self._target.commit()
             return

@@ -94,7 +94,7 @@ class Target:
         """The session of the schema change that is running."""
         self._merges = merges
         self._store = CheckpointStore(task)
-        self._task = task
+        self.task = task
         self.marks = Marks()
         self._is_two_way = is_two_way
         self._selection = selection or Selection()
@@ -158,7 +158,7 @@ class Target:
             self._connection, has_filters=bool(self._selection.where), is_two_way=self._is_two_way
         )
         self.pending = pending and pending.without_statement()
-        self.marks.load(read_marks(self.query, self._task))
+        self.marks.load(read_marks(self.query, self.task))
         return checkpoint
 
     @property
@@ -166,9 +166,14 @@ class Target:
         """When the previous runner has committed last, by the target's clock."""
         return self._store.committed_s
 
+    @property
+    def keeps_marks(self) -> bool:
+        """Whether :attr:`marks` outlast the run."""
+        return "marks" not in self._store.lacking
+
     def has_other_writers(self, table: TableName) -> bool:
         """Whether another task also copies rows into a table."""
-        return has_other_writers(self.query, self._task, table)
+        return has_other_writers(self.query, self.task, table, self.marks.get(table))
 
     def existing(self, names: Collection[TableName]) -> set[TableName]:
         """Those of these tables that the target has."""
@@ -219,6 +224,7 @@ class Target:
             is_parent: whether foreign keys refer to the table. Then the order of deleted rows matters.
         """
         writer = self.tables.writer(event.table, name)
+        self.marks.written.add(name)
         # With cascades in the log, the target must not make its own: they are not always the source's.
         checks = event.checks_foreign_keys and has_parents and not event.logs_cascades
         if not checks and not event.logs_cascades:
@@ -261,6 +267,7 @@ class Target:
         A changed row is inserted if it is missing: the copy leaves it out, because it may have read it before.
         """
         writer = self.tables.writer(event.table, name)
+        self.marks.written.add(name)
         cascades = event.checks_foreign_keys and not event.logs_cascades
         if event.change is Change.DELETE:
             self.marks.count_rows(name, None)
@@ -282,6 +289,7 @@ class Target:
         # A plain INSERT is faster. If it fails, the run begins again with one writer, and then tells why.
         keeps_existing = may_exist or self._writers_at_once is None
         writer = self.tables.writer(source, name)
+        self.marks.written.add(name)
         if self._uses_bulk and writer.takes_bulk and not keeps_existing and len(rows) >= BULK_ROWS:
             self._add(writer.insert_bulk(rows), checks=False)
             return

@@ -14,7 +14,7 @@ from corral.mysql.schema.definitions import show_create_table
 from corral.mysql.schema.foreign_keys import ForeignKeys, read_foreign_keys
 from corral.mysql.schema.selection import Selection, TableName
 from corral.mysql.schema.tables import read_collations, read_schema
-from corral.mysql.servers import query, text_literal
+from corral.mysql.servers import query, quoted, text_literal
 from corral.mysql.sinks.database.expression_settings import (
     check_generated_columns,
     differing_settings,
@@ -70,6 +70,7 @@ class TargetTables:
         self._triggers_due_s: dict[TableName, float] = {}
         self._collations = collations
         self._charsets = Charsets(partial(query, self._connection))
+        self._own_collations: dict[int, tuple[str, str]] = {}
         self._readers: dict[TableSchema, TableReader] = {}
         self._writers: dict[tuple[Table, TableName], RowWriter] = {}
         self._schemas: dict[TableName, TableSchema | None] = {}
@@ -129,11 +130,26 @@ class TargetTables:
             )
         return writer
 
+    def reader(self, schema: TableSchema) -> TableReader:
+        """What reads these columns of a table. It does not see statements that are queued."""
+        if schema not in self._readers:
+            self._own_collations = self._own_collations or read_collations(self._connection)
+            self._readers[schema] = TableReader(self._connection, schema, self._own_collations)
+        return self._readers[schema]
+
+    def find_last_row(self, name: TableName) -> str:
+        """The condition for the row with the highest key; empty if the table has no rows or no key."""
+        # A person may still change the table before the task writes to it, so the schema is not cached.
+        schema = self._schemas.get(name) or read_schema(self._connection, name)
+        if schema is None or not schema.key:
+            return ""
+        reader = self.reader(schema.with_columns(schema.key, len(schema.key)))
+        rows = reader.read_where(f"TRUE ORDER BY {', '.join(f'{quoted(each)} DESC' for each in schema.key)} LIMIT 1")
+        return reader.is_row(rows[0]) if rows else ""
+
     def read_named(self, schema: TableSchema, condition: str) -> list[dict[str, Any]]:
         """The rows of a table that fulfil a condition. Nobody else can change them until the commit."""
-        if schema not in self._readers:
-            self._readers[schema] = TableReader(self._connection, schema, read_collations(self._connection))
-        reader = self._readers[schema]
+        reader = self.reader(schema)
         return list(map(reader.named, reader.read_where(f"({condition}) FOR UPDATE")))
 
     def _checked_columns(self, origin: TableName, schema: TableSchema, hidden: Collection[str]) -> set[str]:

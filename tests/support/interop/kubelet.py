@@ -37,7 +37,8 @@ _HOSTS_BYTES = 4096
 _SOURCE = str(Path(corral.__file__).parents[1])
 _IMAGE = {"/usr", "/bin", "/lib", "/lib64", "/etc/ld.so.cache", sys.prefix, sys.base_prefix, _SOURCE}
 _IMAGE |= {path for path in sys.path if path.endswith("site-packages")}
-ENTRYPOINT = json.loads((REPOSITORY / "deploy/container/Dockerfile").read_text().partition("\nENTRYPOINT")[2])[-2:]
+_DOCKERFILE = (REPOSITORY / "deploy/container/Dockerfile").read_text()
+ENTRYPOINT = json.loads(_DOCKERFILE.partition("\nENTRYPOINT")[2].splitlines()[0])[-2:]
 """Without the image's first process."""
 
 

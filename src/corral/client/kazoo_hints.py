@@ -124,7 +124,7 @@ class _StateMethod:
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function = function
-        update_wrapper(self, function)
+        update_wrapper(cast("Any", self), function)
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:

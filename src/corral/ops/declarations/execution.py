@@ -128,6 +128,6 @@ async def _delete_passwords(client: KafkaClient, pairs: Mapping[tuple[str, str],
 
 
 async def _delete_acls(client: KafkaClient, bindings: Mapping[AclBinding, None]) -> Results[AclBinding, None]:
-    filters = {Filter(*binding.pattern, *binding.entry): binding for binding in bindings}
+    filters = {Filter._make((*binding.pattern, *binding.entry)): binding for binding in bindings}
     _, errors = (await delete_acls(client, filters)).split()
     return Results({binding: errors.get(wanted) for wanted, binding in filters.items()})

@@ -34,7 +34,8 @@ async def compare_passwords(
     own = replace(client.properties, sasl_settings=None)
     address = (await client.retry(client.any_broker)).address
     anonymous = KafkaClient(own)
-    if client.properties.sasl_settings and await client.retry(lambda: offers_mechanism(anonymous, address, MECHANISM)):
+    uses_sasl = client.properties.sasl_settings is not None
+    if uses_sasl and await client.retry(lambda: offers_mechanism(anonymous, address, MECHANISM)):
         return await verify_passwords(anonymous, address, MECHANISM, passwords, advance)
     for properties, other in _sasl_listeners(own, broker, address.host):
         anonymous, is_offered = KafkaClient(properties), False

@@ -159,7 +159,7 @@ class UserPlanner:
             text = "the cluster has no authorizer, so ACLs cannot be stored; see authorizer.class.name"
             plan.refusals.append(user.problem(text, user.acls[added[0]]))
             return
-        problems = (user.problem(text, user.acls[binding]) for binding in added if (text := _acl_problem(binding)))
+        problems = (user.problem(why, user.acls[binding]) for binding in added if (why := _acl_problem(binding)))
         plan.refusals += dict.fromkeys(problems)
         plan.added_acls += added
         self._add_acl_lines(Action.ADD, user.name, added)

@@ -62,7 +62,7 @@ class Routes(KafkaClient):
         self.partitions = range(0)
         """The most that the topic was seen to have."""
 
-    async def open(self, address: Address) -> ClientConnection:
+    async def open(self, address: Address, *, like: BrokerConnection | None = None) -> ClientConnection:
         """See the base class."""
         try:
             connection = await ClientConnection.open(*address, self.client_id, timeout_s=self.timeout_s)

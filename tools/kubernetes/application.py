@@ -19,6 +19,7 @@ from kazoo.exceptions import ConnectionLoss, NodeExistsError, SessionExpiredErro
 from kazoo.handlers.threading import KazooTimeoutError
 from tests.support.waiting import wait_until
 from tools.kubernetes.node import LIMIT_S
+from tools.kubernetes.release import say
 
 PARTITIONS = 5
 _PAUSE_S = 1.0
@@ -44,7 +45,7 @@ class Application:
     @contextmanager
     def running(self):
         """Go on after the records and znodes that exist."""
-        self._acknowledged = list(map(len, self._read("orders", [0] * PARTITIONS)))
+        self._acknowledged = self._count_orders()
         self._zookeeper.start(LIMIT_S)
         self._zookeeper.ensure_path("/orders")
         self._znodes = len(self._zookeeper.get_children("/orders"))
@@ -87,23 +88,24 @@ class Application:
         common = {"group.id": "billing", "enable.auto.commit": False, "auto.offset.reset": "earliest"}
         return closing(Consumer(self._settings | common | settings))
 
+    def _count_orders(self):
+        with self._consumer() as consumer:
+            partitions = (TopicPartition("orders", partition) for partition in range(PARTITIONS))
+            return [consumer.get_watermark_offsets(partition, LIMIT_S)[1] for partition in partitions]
+
     def _read(self, topic, counts):
-        """The committed numbers of each partition, up to its end and at least up to its count."""
-        numbers, at_end = [[] for _ in counts], set()
-        with self._consumer(**{"enable.partition.eof": True}) as consumer:
+        """The committed numbers of each partition, at least up to its count."""
+        numbers = [[] for _ in counts]
+        with self._consumer() as consumer:
             consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in range(PARTITIONS)])
 
             def has_all():
                 self.check()
-                for record in consumer.consume(10_000, _PAUSE_S):
-                    if not (error := record.error()):
-                        numbers[record.partition()].append(int(record.value()))
-                    elif error.name() == "_PARTITION_EOF":
-                        at_end.add(record.partition())
-                lasts = (read[-1] if read else -1 for read in numbers)
-                return len(at_end) == PARTITIONS and all(a + 1 >= b for a, b in zip(lasts, counts, strict=True))
+                for record in _consume(consumer):
+                    numbers[record.partition()].append(int(record.value()))
+                return all(read and read[-1] + 1 >= count for read, count in zip(numbers, counts, strict=True))
 
-            wait_until(has_all, f"{topic} has all acknowledged records; errors of the copier: {self.errors}", LIMIT_S)
+            wait_until(has_all, f"{topic} has all acknowledged records", LIMIT_S)
         return numbers
 
     def _produce(self):
@@ -128,15 +130,16 @@ class Application:
                 self._copy()
             except KafkaException as error:
                 self.errors.append(error.args[0].str())
+                say(f"    a transaction has failed: {self.errors[-1]}")
 
     def _copy(self):
         producer = Producer(self._settings | {"transactional.id": "billing", "transaction.timeout.ms": 300_000})
         _retry(producer.init_transactions)
         transactions = itertools.count(1)
-        with self._consumer(**{"session.timeout.ms": 120_000, "group.instance.id": "billing"}) as consumer:
+        with self._consumer(**{"session.timeout.ms": 120_000}) as consumer:
             consumer.subscribe(["orders"])
             while not self._is_ending.is_set():
-                if records := [each for each in consumer.consume(10_000, _PAUSE_S) if not each.error()]:
+                if records := _consume(consumer):
                     self._copy_in_transaction(records, consumer, producer, aborts=next(transactions) % 5 == 0)
 
     def _copy_in_transaction(self, records, consumer, producer, *, aborts):
@@ -173,6 +176,15 @@ class Application:
                 if time.monotonic() > deadline:
                     raise
                 time.sleep(_PAUSE_S)
+
+
+def _consume(consumer):
+    """The records of one second. librdkafka itself recovers from each error that is not fatal."""
+    records = consumer.consume(100_000, _PAUSE_S)
+    for error in filter(None, (record.error() for record in records)):
+        if error.fatal() or error.name() == "_FATAL":
+            raise KafkaException(error)
+    return [record for record in records if not record.error()]
 
 
 def _retry(call, *arguments):

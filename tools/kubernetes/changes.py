@@ -62,11 +62,12 @@ def shrink(release):
 
 
 def wrong_setting(release):
-    """A wrong setting fails the upgrade before any pod stops."""
+    """A wrong setting fails the upgrade, and neither that nor the rollback stops a server."""
     before = _servers(release)
     status, output = release.try_upgrade(r"--set 'kafka.config.log\.retention\.hours=7d'")
     assert status != 0, output
     assert "log.retention.hours" in release.run("kubectl logs job/shop-drain")
+    release.helm("rollback shop")
     assert _servers(release) == before
 
 

@@ -6,7 +6,7 @@ import json
 import ssl
 import urllib.request
 
-from confluent_kafka import KafkaException
+from confluent_kafka import KafkaException, Producer
 from confluent_kafka.admin import AdminClient
 from tests.support.console.visitor import Visitor
 from tests.support.waiting import wait_until
@@ -64,6 +64,14 @@ def replicas_by_broker(release):
     cluster = metadata(kafka_settings("admin", admin_password(release)))
     partitions = [partition for topic in cluster.topics.values() for partition in topic.partitions.values()]
     return {broker: sum(broker in each.replicas for each in partitions) for broker in sorted(cluster.brokers)}
+
+
+def write_megabytes(release, topic, count):
+    errors = []
+    producer = Producer(kafka_settings("admin", admin_password(release)) | {"log_level": 0})
+    for _ in range(2 * count):
+        producer.produce(topic, bytes(500_000), on_delivery=lambda error, _: errors.append(error))
+    assert (producer.flush(LIMIT_S), any(errors)) == (0, False), errors
 
 
 def register_schema(release):

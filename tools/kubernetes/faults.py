@@ -7,6 +7,7 @@ from tools.kubernetes.changes import INSTALL
 from tools.kubernetes.node import HOME, VOLUME_MIB
 
 _DATA = "/var/lib/kafka/data"
+_METRICS = "kubectl exec shop-kafka-1 -- curl --silent localhost:8080/metrics"
 _FREEZE = "for p in /proc/[0-9]*; do grep -qzx corral $p/cmdline && kill -STOP ${p#/proc/}; done; true"
 
 
@@ -38,12 +39,17 @@ def lost_disk(release):
 
 
 def full_disk(release):
-    """A foreign file fills a broker's disk. The broker restarts on its reserve, and recovers when the file is gone."""
-    restarts = release.pods()["shop-kafka-1"].restarts
-    release.attempt(f"kubectl exec shop-kafka-1 -- dd if=/dev/zero of={_DATA}/dump bs=1M count={VOLUME_MIB}")
-    release.wait(lambda pods: pods["shop-kafka-1"].restarts > restarts, "the broker ends")
-    release.wait_for_output("kubectl exec shop-kafka-1 -- curl -s localhost:8080/metrics", "storage_full_directories 1")
+    """A broker's disk fills twice. A lower retention makes room, and then a repair in the idle pod."""
+    corral = "kubectl exec shop-kafka-1 -- corral"
+    release.run(f"{corral} topic create bulk --config segment.bytes=4194304")
+    clients.write_megabytes(release, "bulk", VOLUME_MIB // 3)
+    _fill_disk(release)
+    release.run(f"{corral} topic alter bulk --set retention.bytes=1")
+    release.wait_for_output(_METRICS, "storage_full_directories 0")
+    _wait_until_healthy(release)
+    release.run(f"{corral} topic delete bulk --yes")
 
+    _fill_disk(release)
     old = release.pods()["shop-kafka-1"]
     release.run("kubectl annotate statefulset shop-kafka corral/idle=1")
     release.run("kubectl delete pod shop-kafka-1 --wait=false")
@@ -52,6 +58,14 @@ def full_disk(release):
     release.run(f"kubectl exec shop-kafka-1 -- rm {_DATA}/dump")
     release.run("kubectl annotate statefulset shop-kafka corral/idle-")
     _wait_until_healthy(release)
+
+
+def _fill_disk(release):
+    """The broker ends, and restarts on its reserve."""
+    restarts = release.pods()["shop-kafka-1"].restarts
+    release.attempt(f"kubectl exec shop-kafka-1 -- sh -c 'cat /dev/zero >>{_DATA}/dump'")
+    release.wait(lambda pods: pods["shop-kafka-1"].restarts > restarts, "the broker ends")
+    release.wait_for_output(_METRICS, "storage_full_directories 1")
 
 
 def lost_quorum(release):

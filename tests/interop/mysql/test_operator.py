@@ -262,17 +262,20 @@ def test_a_rewind_does_not_end_the_comparison_of_a_reloaded_table(shop):
     task.starting_at(read_position(task.position())).stops("3 rows are changed")
 
 
-def test_a_truncate_that_the_task_writes_after_stops_it(shop, monkeypatch):
+@pytest.mark.parametrize(
+    ("table", "difference"), [(KEYED, "3 rows are missing"), (KEYLESS, "2 rows, and 1 at")], ids=["keyed", "keyless"]
+)
+def test_a_truncate_that_the_task_writes_after_stops_it(shop, monkeypatch, table, difference):
     is_due = []
     monkeypatch.setattr(InspectionTimer, "run_if_due", lambda _, inspect: is_due and inspect())
-    task = shop(*KEYED)
+    task = shop(*table)
     task.copy()
     with task:
         task.tamper("TRUNCATE t")
         task.write("INSERT INTO t (id) VALUES (4)")
         task.catch_up()
         is_due.append(True)
-        with pytest.raises(ReplicationError, match="3 rows are missing"):
+        with pytest.raises(ReplicationError, match=difference):
             task.wait(lambda: False)
 
 
@@ -618,6 +621,26 @@ def test_only_rows_that_the_backlog_does_not_remove_keep_a_table_from_its_snapsh
         assert task.tamper("SELECT v FROM t WHERE id = 1") == (("1",),)
         task.tamper("DROP TABLE t")
     task.copy("u" if backlog == "rename" else "t")
+    assert "loses them now" not in caplog.text
+
+
+@pytest.mark.parametrize(
+    "statements",
+    [
+        ["ALTER TABLE t DROP PRIMARY KEY, DROP id, ADD id INT AUTO_INCREMENT PRIMARY KEY FIRST"],
+        ["ALTER TABLE t ADD u CHAR(36) DEFAULT uuid()", "ALTER TABLE t MODIFY id INT AUTO_INCREMENT"],
+    ],
+    ids=["new column", "zero"],
+)
+def test_rows_that_get_other_keys_are_not_those_of_an_archive(shop, caplog, statements):
+    is_numbered = len(statements) == 1
+    task = shop(
+        f"CREATE TABLE t (id INT PRIMARY KEY {'AUTO_INCREMENT' * is_numbered}, v INT)",
+        "INSERT INTO t (id) VALUES (0), (5), (9)",
+    )
+    task.copy()
+    task.write(*statements)
+    task.copy()
     assert "loses them now" not in caplog.text
 
 

@@ -98,6 +98,8 @@ class Marks:
         """How many rows each table has at least. With this, ``has_rows`` rarely changes in a busy table."""
         self.written: set[TableName] = set()
         """The tables that the task has written to since it has inspected them. This is not stored."""
+        self.growth: dict[TableName, int] = {}
+        """The task's inserts less its deletes since then, for the tables that had rows at that time."""
 
     def load(self, marks: Mapping[TableName, Mark]) -> None:
         """Take what the previous run has committed."""
@@ -126,6 +128,8 @@ class Marks:
         mark = self._marks.get(table)
         if mark is None:
             return
+        if (growth := self.growth.pop(table, None)) is not None and added is not None:
+            self.growth[table] = growth + added
         least = 0 if added is None else self._least_rows.get(table, int(mark.has_rows)) + added
         self._least_rows[table] = least if least > 0 else 0
         if mark.has_rows != (least > 0):

@@ -18,6 +18,7 @@ from corral.mysql.binlog.stream import Stream
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.binlog.tracker import Tracker
 from corral.mysql.schema.changes import Action, parse_statement
+from corral.mysql.schema.column_clauses import alter_clauses, column_changes
 from corral.mysql.schema.column_types import charset_name
 from corral.mysql.schema.selection import TableName
 from corral.mysql.schema.tables import add_names
@@ -145,15 +146,19 @@ class OwnRows:
                 yield from (row for row in rows if row[: len(key)] not in found)
                 last = rows[-1]
 
-        candidates = read_candidates()
+        # When a column gets AUTO_INCREMENT, the row with 0 gets a number.
+        renumbered = _find_numbered(schema) - _find_numbered(copy)
+        candidates = (row for row in read_candidates() if all(row[index] for index in renumbered))
         while rows := {row[: len(key)]: row for row in islice(candidates, _CANDIDATES)}:
             if own := _find_remaining(backlog, rows, labels, len(key)):
+                if not backlog.refilled.isdisjoint(key):
+                    return self._compare_counts(backlog, schema, copy)
                 backlog.refuse_doubt(schema, copy)
                 return f"the row {reader.is_row(own[0])}" + f" and at least {len(own) - 1} others" * (len(own) > 1)
         return ""
 
     def _compare_counts(self, backlog: _Backlog, schema: TableSchema, copy: TableSchema) -> str:
-        """For a table without a key, or whose key DDL converts. Rows that the target lacks hide as many of its own."""
+        """For a table without a key, or whose key DDL changes. Rows that the target lacks hide as many of its own."""
         source, condition, before = self._source, self._condition(backlog.name), self._source.position()
         # Otherwise the count may lack rows that the backlog inserts.
         counts_inserts = condition == "TRUE" and not schema.row_end and before.has_gtids
@@ -178,6 +183,11 @@ def _has_same_values(first: TableColumn, second: TableColumn) -> bool:
     if first.charset and second.charset and first.kind is second.kind is Kind.STRING:
         return first.data_type == second.data_type and charset_name(first.charset) == charset_name(second.charset)
     return first.kind is second.kind is Kind.INTEGER or first.full_type == second.full_type
+
+
+def _find_numbered(schema: TableSchema) -> set[int]:
+    """The position in the key of the column with AUTO_INCREMENT, if it has one."""
+    return {schema.key.index(each.name) for each in schema.columns if each.is_numbered and each.name in schema.key}
 
 
 def _find_remaining(
@@ -234,6 +244,8 @@ class _Backlog:
         self.foreign_keys = [key for key in keys.keys if key.child in (name, last_name) and keys.actions(key)]
         self.doubt = ""
         """Why the source may have removed further rows."""
+        self.refilled: set[str] = set()
+        """The names, in lower case, that ALTER TABLE gives to a new column or to another one."""
         position = target.position
         if position.has_gtids and position.server == source.server.identity and not source.shows_all_before(position):
             self.doubt = "the source does not show all rows of its binlog yet"
@@ -306,6 +318,10 @@ class _Backlog:
         )
         if statement.is_temporary:
             return
+        if statement.action is Action.ALTER_TABLE and statement.tables[0] == name:
+            changes = (change for clause in alter_clauses(statement) for change in column_changes(clause))
+            names = (((each.old or "").lower(), (each.new or "").lower()) for each in changes)
+            self.refilled.update(new for old, new in names if new != old)
         is_replacing = statement.action in _REMOVING_ALL and not statement.is_conditional
         if statement.swapped == name:
             self._is_swapped = True

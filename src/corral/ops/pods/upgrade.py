@@ -126,7 +126,10 @@ class Upgrade:
         if not self._rollout.wait(_INSTALL_S * timeouts.scale() if may_leave else ROLLOUT_S):
             if not may_leave:
                 raise FinalError("gave up waiting for the pods")
-            self._report("the pods are not ready yet; the next upgrade gives the Jobs and the console their own users")
+            self._report(
+                "the pods are not ready yet; the next upgrade gives the Jobs and the console their own users."
+                " Run it before you change a Secret"
+            )
             return False
         self._rotate()
         return True

@@ -339,6 +339,32 @@ async def test_no_epoch_that_the_journal_has_lost_is_given_out_again(tmp_path, v
         assert site.identity[1] == epoch + version
 
 
+async def test_the_first_batch_of_a_repeated_epoch_is_no_duplicate(tmp_path):
+    async with site_in(tmp_path, 1) as site:
+        site.write_back(JOURNAL)
+        await site.initialize()
+        identity, first = site.identity, site.produce_request()
+        for _ in range(2):
+            await site.add()
+            response = await site.retry(first, 11, lambda each: outcomes(each)[0][0])
+            assert response.responses[0].partition_responses[0].base_offset == 0
+            await site.end(True)
+        await site.lose_power()
+        await site.cluster.stop(1)
+        await site.cluster.start(1)
+        await site.initialize()
+        assert site.identity == identity
+        await site.add()
+        response = await site.cluster.ask(1, site.produce_request(), 11)
+        assert outcomes(response)[0][0] == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+        await site.end(False)
+        await site.initialize()
+        offset = await site.write()
+        await site.end(True)
+        assert offset > 0
+        assert await site.is_committed(offset)
+
+
 @pytest.mark.parametrize("restarts_sequence", [False, True])
 async def test_a_topic_that_was_created_again_lacks_earlier_transactions(tmp_path, restarts_sequence):
     async with site_in(tmp_path, 1) as site:

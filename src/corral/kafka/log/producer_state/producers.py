@@ -154,6 +154,8 @@ class Producers:
                 last_sequence = (sequence + header.last_offset_delta) % SEQUENCES
                 for written in producer.batches:
                     if written.first_sequence == sequence and written.last_sequence == last_sequence:
+                        if _is_of_another_instance(header, written, producer.transaction_start):
+                            raise _out_of_order(header, "begins a producer epoch that has had a transaction already")
                         return written
                 last = producer.batches[-1].last_sequence
             if sequence != (last + 1) % SEQUENCES:
@@ -292,6 +294,15 @@ def read_marker(batch: bytes | memoryview) -> Marker | None:
     if kind not in (_ABORT, _COMMIT):
         return None
     return Marker(kind == _COMMIT, _MARKER_VALUE.unpack_from(value)[1])
+
+
+def _is_of_another_instance(header: BatchHeader, written: WrittenBatch, transaction_start: int | None) -> bool:
+    """Whether a batch only seems to repeat the first one of its epoch, whose transaction has ended.
+
+    A coordinator that has lost records in a power failure can give an epoch out again.
+    """
+    has_ended = header.is_transactional and (transaction_start is None or written.first_offset < transaction_start)
+    return has_ended and header.base_sequence == 0 and header.max_timestamp != written.timestamp
 
 
 def _out_of_order(header: BatchHeader, reason: str) -> AppendError:

@@ -14,6 +14,8 @@ from tests.support.interop.kubernetes import CHART, RELEASE
 from tools.kubernetes.node import LIMIT_S
 
 _POLL_S = 3
+_ATTEMPTS = 30
+"""kubectl gives a handshake ten seconds, which a stalled machine can exceed. No request has been sent then."""
 _HELM_LIMIT_S = 3 * LIMIT_S
 
 
@@ -31,7 +33,11 @@ class Release:
     def attempt(self, command, text=""):
         """Run a command, and return its result whatever the exit status."""
         words = shlex.split(command)
-        return subprocess.run(words, input=text, capture_output=True, text=True, timeout=LIMIT_S, check=False)
+        for _ in range(_ATTEMPTS):
+            done = subprocess.run(words, input=text, capture_output=True, text=True, timeout=LIMIT_S, check=False)
+            if "TLS handshake timeout" not in done.stderr:
+                break
+        return done
 
     def read(self, command, text=""):
         done = self.attempt(command, text)

@@ -19,7 +19,8 @@ NAMES_PYTHON = re.compile(
 EXCEPTIONS = {
     "system/child_python.py": 1,
     "cli/servers/foreground.py": 2,  # a hint for the user
-    "system/extras.py": 1,  # a hint for the user
+    "system/extras.py": 3,  # hints for the user
+    "cli/container/main.py": 2,  # repeats its own command line
     "testing/in_child.py": 2,  # the check that there is an interpreter
     "ops/demo/guardian.py": 1,  # cannot import Corral, and uses -I
     "simulation/world/series.py": 2,  # tested below

@@ -13,6 +13,8 @@ from tools.kubernetes import node
 from tools.kubernetes.life import STEPS
 from tools.kubernetes.release import say
 
+_ENDING_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
 
 def main():
     steps = "\n".join(f"  {name:15}{step.__doc__}" for name, step in STEPS.items())
@@ -27,8 +29,8 @@ def main():
         parser.error(f"unknown steps: {', '.join(sorted(unknown))}; the steps are {', '.join(STEPS)}")
     if os.geteuid() != 0:
         parser.error("a kubelet needs root")
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, signal.default_int_handler)
+    for number in _ENDING_SIGNALS:
+        signal.signal(number, _interrupt)
     try:
         if not options.stop:
             _run(options.steps or list(STEPS), keeps_node=options.keep)
@@ -41,6 +43,13 @@ def main():
             node.stop()
         elif pid := node.find():
             say(f"The node stays up until `make kubernetes ARGS=--stop`. To look at it: {node.shell_command(pid)}")
+
+
+def _interrupt(_number, _frame):
+    """Ignore further signals: make repeats a SIGTERM, which would interrupt the clean-up."""
+    for number in _ENDING_SIGNALS:
+        signal.signal(number, signal.SIG_IGN)
+    raise KeyboardInterrupt
 
 
 def _run(steps, *, keeps_node):

@@ -14,7 +14,7 @@ from concurrent.futures import Future
 from contextlib import closing
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, TypeVarTuple
 
-from corral.system import program
+from corral.system import program, timeouts
 from corral.system.errors import StorageError
 from corral.system.event_loop import new_event_loop
 from corral.system.polling import loop_backoff
@@ -154,9 +154,11 @@ class ThreadBackend:
         if thread is threading.current_thread():
             # The garbage collector closes a forgotten server on the server's own thread, which ends by itself now.
             return
-        thread.join(RESPONSE_TIMEOUT_S)
+        # A broker waits for the end of its session, and that wait is scaled too.
+        timeout_s = RESPONSE_TIMEOUT_S * timeouts.scale()
+        thread.join(timeout_s)
         if thread.is_alive():
-            raise ServerError(f"the server did not end within {RESPONSE_TIMEOUT_S:.0f} s")
+            raise ServerError(f"the server did not end within {timeout_s:.0f} s")
         self._thread = None
         if self._failure is not None:
             raise self._failure

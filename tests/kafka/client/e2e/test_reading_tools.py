@@ -160,7 +160,7 @@ def replicator(scene, request):
             run.stop()
 
     target.commit = commit
-    applier = Mock(apply=lambda _table, _key, value, **_: applied.append(value.decode()))
+    applier = Mock(apply=lambda _table, _key, value, _headers, **_: applied.append(value.decode()))
     request.getfixturevalue("monkeypatch").setattr(from_topics, "RecordApplier", lambda *_: applier)
     request.getfixturevalue("monkeypatch").setattr(from_topics, "look_at", lambda *_: {})
     settings = TaskSettings("task", None, None, source_topics=Topics(scene.address, scene.prefix, QUICK))

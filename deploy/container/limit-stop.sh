@@ -4,7 +4,7 @@
 # Not sh, which drops variables whose names have a dot or a hyphen.
 
 if [[ ! ${CORRAL_STOP_SECONDS:-300} =~ ^[0-9]+$ ]]; then
-  echo "entrypoint: CORRAL_STOP_SECONDS must be a whole number, or 0 for no limit, not '$CORRAL_STOP_SECONDS'" >&2
+  echo "entrypoint: CORRAL_STOP_SECONDS must be an integer, or 0 for no limit, not '$CORRAL_STOP_SECONDS'" >&2
   exit 1
 fi
 # A terminal sends Ctrl-C to timeout too, so the command would get it twice.

@@ -114,4 +114,4 @@ def test_on_a_terminal_no_timer_repeats_ctrl_c(servers):
 
 def test_a_limit_that_is_not_a_number_is_refused(servers):
     done = servers.run("server", CORRAL_STOP_SECONDS="soon")
-    assert (done.returncode, "CORRAL_STOP_SECONDS must be a whole number" in done.stderr) == (1, True)
+    assert (done.returncode, "CORRAL_STOP_SECONDS must be an integer" in done.stderr) == (1, True)

@@ -116,7 +116,7 @@ def test_acls_need_an_authorizer(broker, admin):
 
 
 def test_a_failed_check_is_not_drift(broker, admin):
-    assert "partitions must be a whole number" in admin.apply(topic("a", partitions=0), flags="--check", status=3)
+    assert "partitions must be an integer" in admin.apply(topic("a", partitions=0), flags="--check", status=3)
     broker.fail_next("DescribeClientQuotas", error="CLUSTER_AUTHORIZATION_FAILED")
     assert "cannot read the quotas" in admin.apply(user("u", login=None), flags="--check", status=3)
     admin.apply(topic("a"), flags="--check --yes", status=2)

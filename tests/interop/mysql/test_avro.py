@@ -85,7 +85,7 @@ class Servers:
         return task
 
     def values(self, prefix: str, table: str, count: int) -> list[Any]:
-        """The decoded values of a table, once it has so many."""
+        """Wait for that many records of a table, and decode their values."""
         messages = read_messages(self.broker.address, prefix, table, count)
         return [decode(each.value) for each in with_schemas(messages, self.registry.url)[f"{prefix}.{table}"]]
 

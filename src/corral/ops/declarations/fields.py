@@ -125,9 +125,9 @@ class Field(NamedTuple):
         return float(number)
 
     def count(self, largest: int) -> int:
-        """A whole number, at least 1."""
+        """An integer, at least 1."""
         if (number := self._number()) is None or not 1 <= number <= largest or number != int(number):
-            raise self._expected(f"a whole number from 1 to {largest}")
+            raise self._expected(f"an integer from 1 to {largest}")
         return int(number)
 
     def setting(self) -> str:
@@ -144,5 +144,5 @@ class Field(NamedTuple):
             return text
         if (number := self._number()) is None:
             return BOOLEANS.get(text, text)
-        # Helm writes 604800000 as 6.048e+08, which brokers refuse for a whole number.
+        # Helm writes 604800000 as 6.048e+08, which brokers refuse for an integer.
         return str(int(number)) if abs(number) <= _WHOLE_MAX and number == int(number) else text.replace("_", "")

@@ -151,7 +151,7 @@ class Semaphore(Contender):
         dialect: Dialect = KAZOO,
     ) -> None:
         if not isinstance(permits, int):
-            raise TypeError(f"permits={permits!r} is not a whole number: use Semaphore(zk, path, permits, identifier)")
+            raise TypeError(f"permits={permits!r} is not an integer: use Semaphore(zk, path, permits, identifier)")
         super().__init__(client, path, identifier, acl)
         if permits < 1:
             raise ValueError(f"permits={permits!r} is not positive")

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from corral.registry.formats.base import Source
-from corral.registry.formats.parsing import compare, parse
+from corral.registry.formats.parsing import compare, is_equivalent, parse
 from corral.schemas.kinds import make_avro, make_protobuf
 from tests.support.registrar import MemoryRegistry
 
@@ -60,6 +60,28 @@ async def test_an_import_keeps_the_text_of_a_release(case):
     registry, text = MemoryRegistry(), case["released"][0]
     registry.catalog.modes[None] = "IMPORT"
     assert (await registry.register("s", case["type"], text, id=7)).schema.definition.text == text
+
+
+@pytest.mark.parametrize("case", RELEASED, ids=name_of)
+def test_a_copy_takes_the_text_of_a_release_for_todays(case):
+    for texts in zip(case["released"], case["confluent"], strict=True):
+        old, new = (parse(Source(case["type"], text, tuple(map(tuple, case["imports"])))) for text in texts)
+        assert is_equivalent(old, new)
+        assert is_equivalent(new, old)
+
+
+@pytest.mark.parametrize(
+    ("field", "expected"),
+    [
+        ("bytes a = 1 [(v.min) = 1]", True),
+        ('bytes a = 1 [(confluent.field_meta).params = {key: "scale" value: "2"}]', False),
+        ('bytes a = 1 [json_name = "b"]', False),
+        ("bytes a = 2", False),
+    ],
+)
+def test_a_copy_ignores_only_the_options_that_no_consumer_reads(field, expected):
+    texts = (f'syntax = "proto3"; import "v.proto"; message M {{ {each}; }}' for each in (field, "bytes a = 1"))
+    assert is_equivalent(*(parse(Source("PROTOBUF", text)) for text in texts)) == expected
 
 
 async def test_features_of_a_language_do_not_take_the_other_features_away():

@@ -148,11 +148,16 @@ class LinkedFile:
                 raise ValueError(str(error).removeprefix("Couldn't build proto file into descriptor pool: ")) from None
         return pool
 
-    def add_custom_options(self, pool: Any) -> list[str]:
-        """Put the options that the pool defines into the descriptor, and return the others with their owners."""
+    def add_custom_options(self, pool: Any, *, only_confluents: bool = False) -> list[str]:
+        """Put the options that the pool defines into the descriptor, and return the others with their owners.
+
+        ``only_confluents`` ignores all options but those of ``confluent/meta.proto``.
+        """
         extensions = {name for file in self.with_imports() for name in file.extensions}
         dropped = []
         for owner, name, option in self._open_options:
+            if only_confluents and not _META_OPTION.fullmatch(option.path[0]):
+                continue
 
             def resolve(extension: str, scope: str = name) -> str:
                 return (find_name(extension, scope, extensions) or extension).removeprefix(".")

@@ -85,6 +85,15 @@ class Parsed(ABC):
         """Whether a client that has this schema can use the id of a stored one."""
         return stored.identity == self.identity or (normalize and stored.normalized == self.normalized)
 
+    def is_equivalent(self, other: Self) -> bool:
+        """Whether consumers read the same with both schemas, which different registries may have stored."""
+        former = self.former_text(normalize=True)
+        return self.indexes == other.indexes and (
+            self.identity == other.identity
+            or self.normalized == other.normalized
+            or (former is not None and former == other.former_text(normalize=True))
+        )
+
     def former_text(self, *, normalize: bool) -> str | None:
         """The canonical text of earlier versions of this registry, if it is known and may differ."""
         return None

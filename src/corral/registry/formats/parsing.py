@@ -124,6 +124,14 @@ def is_stored_as(parsed: Parsed, stored: Source, normalize: bool) -> bool:
         return False
 
 
+def is_equivalent(one: Parsed, other: Parsed) -> bool:
+    """Whether consumers read the same with two schemas of one type. False if that cannot be found out."""
+    try:
+        return _guarded(lambda: one.is_equivalent(other))
+    except RegistryError:
+        return False
+
+
 def _guarded(function: Callable[[], T]) -> T:
     try:
         return function()

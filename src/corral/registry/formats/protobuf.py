@@ -72,10 +72,18 @@ class ProtobufSchema(Parsed):
     @functools.cached_property
     def _complete(self) -> tuple[Fingerprints, bytes]:
         """What needs the custom options: the fingerprints, and the descriptor for clients."""
-        linked, pool = Linker(self._imports).link(_MAIN, self._source_text, keeps_options=True), None
+        return self._link_options(self._source_text)
+
+    @functools.cached_property
+    def _bare_fingerprint(self) -> bytes:
+        """The fingerprint without the custom options that the text of a descriptor lacks."""
+        return self._link_options(self.text, only_confluents=True)[0].ordered
+
+    def _link_options(self, text: str, *, only_confluents: bool = False) -> tuple[Fingerprints, bytes]:
+        linked, pool = Linker(self._imports).link(_MAIN, text, keeps_options=True), None
         with contextlib.suppress(ValueError):
             pool = linked.make_pool()
-        dropped = linked.add_custom_options(pool)
+        dropped = linked.add_custom_options(pool, only_confluents=only_confluents)
         linked.descriptor.name = "default"
         return fingerprints(linked, pool, dropped), linked.descriptor.SerializeToString()
 
@@ -106,6 +114,15 @@ class ProtobufSchema(Parsed):
             stored.indexes == self.indexes and not self._linked.is_source
         )
         return is_counted_alike and self._complete[0].ordered == stored._complete[0].ordered
+
+    def is_equivalent(self, other: Self) -> bool:
+        """Custom options do not count, because only earlier versions of this registry kept those of a descriptor.
+
+        Confluent's own options count, because its converters take logical types from them.
+        """
+        return super().is_equivalent(other) or (
+            self.indexes == other.indexes and self._bare_fingerprint == other._bare_fingerprint
+        )
 
     def former_text(self, *, normalize: bool) -> str | None:
         """It cannot be computed, but the given text may be one."""

@@ -59,6 +59,9 @@ class TopicPositions:
         self._declarations_key = json.dumps({"declarations": task}).encode()
         self.declarations: dict[TableName, dict[str, Declaration]] = {}
         """Those of each table's columns, as :meth:`read` has found them."""
+        self._history_key = json.dumps({"declaration history": task}).encode()
+        self.declaration_history: dict[TableName, list[Any]] = {}
+        """The earlier declarations of each table, for a rewind, as :meth:`read` has found them."""
         self.avro_topics: dict[str, dict[str, SchemaIds]] = {}
         """The topics that a task has taken for Avro, with the schemas by the names of the source's tables."""
         self.topic_ids: dict[str, list[str]] = {}
@@ -98,7 +101,7 @@ class TopicPositions:
         checkpoint = Checkpoint()
         self._kept, self._metadata, self.sent_types, self.uuid_columns = {}, {}, {}, {}
         self._others, self._their_text_tables, self.topic_ids = {}, set(), {}
-        self.declarations, self.avro_topics = {}, {}
+        self.declarations, self.declaration_history, self.avro_topics = {}, {}, {}
         partition, options = TopicPartition(self.topic, 0), ReadOptions(stall_s=_LIMIT_S)
         async for chunk in read_chunks(client, partition, 0, committed_records, options, settled=True):
             for record in chunk.batches:
@@ -136,6 +139,8 @@ class TopicPositions:
             self.declarations.pop(name := TableName(*json.loads(key[len(self._declarations_key) :])), None)
             if value:
                 self.declarations[name] = {column: Declaration(*each) for column, each in json.loads(value).items()}
+        elif key.startswith(self._history_key):
+            self.declaration_history[TableName(*json.loads(key[len(self._history_key) :]))] = json.loads(value or b"[]")
         elif key.startswith(_AVRO_KEY):
             self.avro_topics.pop(topic := key[len(_AVRO_KEY) :].decode(), None)
             if value:
@@ -188,6 +193,10 @@ class TopicPositions:
         """Write or delete the declarations of a table's columns."""
         key = self._declarations_key + json.dumps(name).encode()
         self._write(key, None if columns is None else json.dumps(columns).encode())
+
+    def store_declaration_history(self, name: TableName, versions: list[Any]) -> None:
+        """Write the earlier declarations of a table, or delete them if there are none."""
+        self._write(self._history_key + json.dumps(name).encode(), json.dumps(versions).encode() if versions else None)
 
     def store_avro_topic(self, topic: str, ids: dict[str, SchemaIds] | None) -> None:
         """Write or delete an entry of :attr:`avro_topics`."""

@@ -62,7 +62,7 @@ def session_settings(event: Query, source: Source, target: Target) -> SessionSet
         "check_constraint_checks": _switch(
             not (source.server.is_mariadb and (session.flags or 0) & _NO_CHECK_CONSTRAINTS)
         ),
-        "explicit_defaults_for_timestamp": _switch(_has_explicit_defaults(session, source)),
+        "explicit_defaults_for_timestamp": _switch(has_explicit_defaults(session, source)),
     }
     if session.collation_connection in source.collations:
         collation, charset = source.collations[session.collation_connection]
@@ -87,8 +87,7 @@ def _switch(is_on: bool) -> str:
 def _modes(bits: int, source: Server, target: Server) -> list[str]:
     known = _MODES | _MARIADB_MODES if source.is_mariadb and target.is_mariadb else _MODES
     modes = [name for bit, name in known.items() if bits >> bit & 1]
-    # By default MySQL rounds fractions of seconds, and MariaDB truncates them.
-    rounds = bits & _MARIADB_ROUNDS if source.is_mariadb else not bits & _MYSQL_TRUNCATES
+    rounds = rounds_fractions(bits, source)
     if target.is_mariadb and rounds:
         modes.append("TIME_ROUND_FRACTIONAL")
     elif not target.is_mariadb and not rounds and target.number >= (8, 0, 0):
@@ -96,7 +95,13 @@ def _modes(bits: int, source: Server, target: Server) -> list[str]:
     return modes
 
 
-def _has_explicit_defaults(session: Session, source: Source) -> bool:
+def rounds_fractions(sql_mode: int, server: Server) -> bool:
+    """Whether a session rounds fractions of seconds. By default MySQL rounds them, and MariaDB truncates them."""
+    return bool(sql_mode & _MARIADB_ROUNDS) if server.is_mariadb else not sql_mode & _MYSQL_TRUNCATES
+
+
+def has_explicit_defaults(session: Session, source: Source) -> bool:
+    """Whether a statement ran with ``explicit_defaults_for_timestamp``."""
     if session.explicit_defaults_for_timestamp is not None:
         return session.explicit_defaults_for_timestamp
     if source.server.is_mariadb and source.server.number >= (10, 10, 0):

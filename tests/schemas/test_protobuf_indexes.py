@@ -1,5 +1,6 @@
 """A record's indexes name the message that they name for Java. The bytes are those of Confluent's serializer 8.2.0."""
 
+import functools
 import json
 
 import pytest
@@ -15,12 +16,12 @@ NESTED = """
     message Paid { string order_id = 1; int64 cents = 2; }
     message Refunded { string order_id = 1; int64 refund_cents = 2; }
     message Cancelled { string order_id = 1; int64 reason_code = 2; string reason = 3; }"""
-WITH_MAP = f'syntax = "proto3"; package shop; message Order {{ map<string, string> labels = 1; {NESTED} }}'
-WITH_ENTRY = WITH_MAP.replace(
-    "map<string, string> labels = 1;",
+MAP = "map<string, string> labels = 1;"
+ENTRY = (
     "repeated LabelsEntry labels = 1;"
-    " message LabelsEntry { option map_entry = true; string key = 1; string value = 2; }",
+    " message LabelsEntry { option map_entry = true; string key = 1; string value = 2; }"
 )
+WITH_MAP = f'syntax = "proto3"; package shop; message Order {{ {MAP} {NESTED} }}'
 DATA = bytes.fromhex("0a014110f403")
 REFUND = {"order_id": "A", "refund_cents": "500"}
 
@@ -35,7 +36,8 @@ def read(schemas, data, given=None):
 
 @pytest.fixture(scope="module")
 def registry():
-    texts = {"1": WITH_MAP, "2": WITH_ENTRY}
+    further = WITH_MAP.replace("Paid {", "Paid { bool cash = 5;").replace("Refunded {", "Refunded { bool full = 3;")
+    texts = {"1": WITH_MAP, "2": WITH_MAP.replace(MAP, ENTRY), "3": further}
     with json_server(lambda _, parts, __: {"schemaType": "PROTOBUF", "schema": texts[parts[-1]]}) as url:
         yield url
 
@@ -45,7 +47,7 @@ def test_the_stored_text_decides(registry, schema_id, index, caplog):
     schemas, record = Schemas(registry), framed(schema_id, index)
     assert schemas.encoder_by_id(schema_id, "Order.Refunded").encode(json.dumps(REFUND)) == record
     assert read(schemas, record) == read(schemas, record, Encoder(make_schema("protobuf", WITH_MAP))) == REFUND
-    assert caplog.text.count("Java means shop.Order.Refunded") == (schema_id == 1)
+    assert caplog.text.count("is read as shop.Order.Refunded, but may be shop.Order.Paid") == (schema_id == 1)
 
 
 def test_a_group_has_no_index_either():
@@ -68,18 +70,70 @@ def test_the_records_of_releases_are_read_by_an_option(registry, monkeypatch):
         read(Schemas(registry), framed(1, 2))
 
 
-def test_a_descriptor_set_counts_as_protoc_does_and_warns(registry, caplog, monkeypatch):
-    compiled = FileDescriptorSet(file=[Linker({}).link("a", WITH_ENTRY).descriptor]).SerializeToString()
-    given = Encoder(make_protobuf_of_descriptors(compiled, ""))
-    assert read(Schemas(), framed(2, 2), given) == REFUND
-    assert "is read as shop.Order.Refunded. Java means shop.Order.Cancelled" in caplog.text
+def descriptor_set(text):
+    """As protoc writes it, with the entry of the map first."""
+    compiled = FileDescriptorSet(file=[Linker({}).link("a", text.replace(MAP, ENTRY)).descriptor])
+    return make_protobuf_of_descriptors(compiled.SerializeToString(), "")
+
+
+files = pytest.mark.parametrize(
+    "make", [functools.partial(make_schema, "protobuf"), descriptor_set], ids=["text", "set"]
+)
+
+
+@files
+def test_a_file_without_a_registry_counts_as_protoc_does_and_warns(make, registry, caplog, monkeypatch):
+    """Confluent's serializers count that way by default, and so did the releases."""
+    given = Encoder(make(WITH_MAP))
+    assert read(Schemas(), framed(2, 2), given) == read(Schemas(), framed(2, 2), given) == REFUND
+    assert caplog.text.count("is read as shop.Order.Refunded, but may be shop.Order.Cancelled") == 1
+    assert "CORRAL_PROTOBUF_INDEXES=java if the records are shop.Order.Cancelled" in caplog.text
+    # The refund of a writer that normalizes has the very bytes of another writer's payment.
+    assert read(Schemas(), framed(1, 1), given) == {"order_id": "A", "cents": "500"}
+    assert "is read as shop.Order.Paid, but may be shop.Order.Refunded" in caplog.text
     assert read(Schemas(registry), framed(1, 1), given) == REFUND
+    assert read(Schemas(registry), framed(1, 1), Encoder(make(WITH_MAP.replace("shop", "other.shop")))) == REFUND
     monkeypatch.setenv("CORRAL_PROTOBUF_INDEXES", "java")
-    assert read(Schemas(), framed(1, 1), Encoder(make_protobuf_of_descriptors(compiled, ""))) == REFUND
+    assert read(Schemas(), framed(1, 1), Encoder(make(WITH_MAP))) == REFUND
 
 
-def test_without_the_stored_text_the_fields_of_a_record_can_decide(caplog):
-    given = Encoder(make_schema("protobuf", WITH_MAP.replace("int64 cents = 2;", "int64 cents = 2; bool cash = 4;")))
-    assert read(Schemas(), framed(1, 1), given) == REFUND
-    assert read(Schemas(), framed(2, 1, b"\x20\1"), given) == {"cash": True}
-    assert "is read as shop.Order.Paid" in caplog.text
+def test_the_console_shows_the_doubt_with_each_record():
+    schemas = Schemas()
+    decode = schemas.decoder("t", "value", schemas.add("protobuf", WITH_MAP))
+    for _ in range(2):
+        name, value = decode(framed(2, 2), "auto")
+        assert (name, value) == ("Protobuf, read as shop.Order.Refunded, but may be shop.Order.Cancelled", REFUND)
+    assert decode(framed(1, 0), "auto")[0] == "Protobuf"
+
+
+@files
+@pytest.mark.parametrize(
+    ("paid", "refunded", "data", "expected", "warns"),
+    [
+        ("", "bool full = 4;", b"\x20\1", {"full": True}, True),
+        ("bool cash = 4;", "", b"\x20\1", {"cash": True}, True),
+        ("string bank = 4;", "bool full = 4;", b"\x20\1", {"full": True}, False),
+        ("bool cash = 4;", "string why = 4;", b"\x20\1", {"cash": True}, False),
+        ("Order of = 4;", "Paid payment = 4;", b"\x22\2\x10\5", {"payment": {"cents": "5"}}, True),
+        ("", "", DATA + b"\x20\1", {"order_id": "A", "cents": "500"}, True),
+    ],
+)
+def test_without_a_registry_the_fields_of_a_record_can_decide(make, paid, refunded, data, expected, warns, caplog):
+    text = WITH_MAP.replace("Paid {", f"Paid {{ {paid}").replace("Refunded {", f"Refunded {{ {refunded}")
+    assert read(Schemas(), framed(1, 1, data), Encoder(make(text))) == expected
+    assert bool(caplog.text) == warns
+
+
+def test_with_a_registry_only_a_conflict_overrules_java(registry):
+    # A newer class of Refunded may have the field that Paid has already.
+    assert read(Schemas(registry), framed(3, 1, DATA + b"\x28\1")) == REFUND
+    # No version of Cancelled has a number as its reason, so a release has written this refund.
+    assert read(Schemas(registry), framed(3, 2, DATA + b"\x18\1")) == REFUND | {"full": True}
+
+
+def test_a_file_reads_the_records_of_the_classes_of_groups():
+    group = "optional group G = 1 { optional int32 a = 1; message Deep { optional int32 b = 1; } }"
+    given = Encoder(make_schema("protobuf", f"message M {{ {group} message Inner {{ optional int32 c = 1; }} }}"))
+    frames = (b"\4\0\0", b"\6\0\0\0", b"\4\0\2")
+    values = [read(Schemas(), b"\0\0\0\0\1" + each + b"\x08\7", given) for each in frames]
+    assert values == [{"a": 7}, {"b": 7}, {"c": 7}]

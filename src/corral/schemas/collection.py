@@ -22,6 +22,7 @@ from corral.schemas.framing import (
 )
 from corral.schemas.kinds import Schema, SchemaError, UnknownSchemaError, make_schema
 from corral.schemas.protobuf_fields import read_fields
+from corral.schemas.protobuf_indexes import Location
 from corral.schemas.protobuf_values import View
 from corral.schemas.registry import find_latest, load_schema
 from corral.system.input_files import read_input_text
@@ -49,6 +50,8 @@ class Decoded(NamedTuple):
     encoder: Encoder
     """It encodes another value in the same way."""
     schema_id: SchemaId | None = None
+    doubt: str = ""
+    """Names two Protobuf messages, if the data may be either."""
 
 
 class Schemas:
@@ -84,8 +87,8 @@ class Schemas:
 
         def decode(data: bytes, wanted: str, headers: Headers = ()) -> tuple[str, Any] | None:
             if (decoded := self.decode(topic, part, data, headers, given, wanted)) is not None:
-                kind = decoded.encoder.schema.kind
-                return kind if decoded.schema_id is None else f"{kind}, schema {decoded.schema_id}", decoded.value
+                origin = "" if decoded.schema_id is None else f"schema {decoded.schema_id}"
+                return ", ".join(filter(None, (decoded.encoder.schema.kind, origin, decoded.doubt))), decoded.value
             if wanted == "protobuf":
                 return "Protobuf without its schema", read_fields(data)
             if wanted == "avro":
@@ -225,20 +228,26 @@ def _decode_framed(schema: Schema, part: str, data: bytes, header: bytes | None,
     frame = data if header is None else header
     path, end = read_message_path(frame, schema.kind)
     content = data[end:] if header is None else data
+    doubt = ""
     if schema.locator is not None and (len(path) > 1 or schema.locator.is_ambiguous(path)):
-        path = _locate(schema, find_stored(read_id(frame)[0]), path, content)
-    if header is not None:
-        return Decoded(schema.decode(content, path), Encoder(schema, path, headers=((header_name(part), header),)))
-    return Decoded(schema.decode(content, path), Encoder(schema, path, data[:end]))
+        stored = find_stored(read_id(frame)[0])
+        found = _locate_by_name(schema, stored, path, content)
+        path, doubt = found or schema.locator(path, content, is_stored=stored is schema)
+    if header is None:
+        encoder = Encoder(schema, path, data[:end])
+    else:
+        encoder = Encoder(schema, path, headers=((header_name(part), header),))
+    return Decoded(schema.decode(content, path), encoder, doubt=doubt)
 
 
-def _locate(schema: Schema, stored: Schema | None, path: tuple[int, ...], content: bytes) -> tuple[int, ...]:
+def _locate_by_name(schema: Schema, stored: Schema | None, path: tuple[int, ...], content: bytes) -> Location | None:
     """The indexes refer to the registry's text, which may count nested messages differently from the user's file."""
-    if stored is schema:
-        return schema.locate(path)
-    if stored is not None:
-        located = stored.locate(path)
-        for name, each in stored.messages.items():
-            if each == located and name in schema.messages:
-                return schema.messages[name]
-    return schema.locate(path, content)
+    if stored is None or stored is schema or stored.locator is None:
+        return None
+    located, doubt = stored.locator(path, content)
+    # The user's file may have another package.
+    wanted = [name.split(".")[-len(path) :] for name, each in stored.messages.items() if each == located]
+    for name, own in schema.messages.items():
+        if len(own) == len(path) and name.split(".")[-len(path) :] in wanted:
+            return Location(own, doubt)
+    return None

@@ -14,7 +14,7 @@ from corral.schemas.avro_source import define_at_first_use, without_comments
 from corral.schemas.avro_values import to_avro
 from corral.schemas.json_values import to_json
 from corral.schemas.protobuf_imports import read_imports
-from corral.schemas.protobuf_indexes import Locator, list_messages, without_entries
+from corral.schemas.protobuf_indexes import Fit, Locator, list_messages, measure_fit, without_entries
 from corral.schemas.protobuf_values import View, from_dict, to_dict
 from corral.system.documents import parse_json
 from corral.system.extras import install_hint
@@ -59,8 +59,8 @@ class Schema(NamedTuple):
     locator: Locator | None = None
 
     def locate(self, path: tuple[int, ...], data: bytes | None = None) -> tuple[int, ...]:
-        """The path for ``decode`` and ``encode`` of the message that a frame names. See :class:`Locator`."""
-        return path if self.locator is None else self.locator(path, data)
+        """The path for ``decode`` and ``encode`` of the message that a frame names in the registry's text."""
+        return path if self.locator is None else self.locator(path, data).path
 
     def find_message(self, name: str) -> tuple[int, ...]:
         """The path of a message, named with or without its package; empty: the first. Raises SchemaError."""
@@ -150,8 +150,11 @@ def make_protobuf(files: dict[str, str], wanted: str, imports: Path | None, view
         pool = file.make_pool()
     except (OSError, ValueError, RecursionError) as error:
         raise SchemaError(f"this is not a schema of Protobuf: {str(error)[:500]}") from None
-    by_path = list_messages(file.descriptor, file.implied)
-    return _protobuf_schema(pool, by_path, list_messages(file.descriptor, (), file.text_orders), wanted, view)
+    of_java, of_protoc = (
+        list_messages(file.descriptor, file.implied),
+        list_messages(file.descriptor, (), file.text_orders),
+    )
+    return _protobuf_schema(pool, of_java, of_protoc, wanted, view, with_groups=list_messages(file.descriptor))
 
 
 def make_protobuf_of_descriptors(compiled: bytes, wanted: str, view: View = View.DISPLAY) -> Schema:
@@ -177,22 +180,22 @@ def make_protobuf_of_descriptors(compiled: bytes, wanted: str, view: View = View
     by_path = list_messages(
         next((each for each in files if name in [one.name for one in each.message_type]), files[-1])
     )
-    # Descriptors go with generated classes, whose serializers count as protoc does unless they normalize.
-    return _protobuf_schema(pool, without_entries(by_path), by_path, wanted, view, prefers_protoc=True)
+    return _protobuf_schema(pool, without_entries(by_path), by_path, wanted, view)
 
 
 def _protobuf_schema(
     pool: Any,
-    by_path: dict[tuple[int, ...], str],
+    of_java: dict[tuple[int, ...], str],
     of_protoc: dict[tuple[int, ...], str],
     wanted: str,
     view: View,
     *,
-    prefers_protoc: bool = False,
+    with_groups: dict[tuple[int, ...], str] | None = None,
 ) -> Schema:
-    from google.protobuf import message_factory, unknown_fields
+    from google.protobuf import message_factory
     from google.protobuf.message import DecodeError
 
+    by_path = with_groups or of_java
     outermost = {name.rpartition(".")[2]: name for path, name in by_path.items() if len(path) == 1}
     # A message can be named with its package.
     wanted = wanted.rpartition(".")[2]
@@ -219,14 +222,12 @@ def _protobuf_schema(
         except ValueError as error:
             raise SchemaError(f"it does not fit the Protobuf schema: {error}") from None
 
-    def fits(data: bytes, path: tuple[int, ...]) -> bool:
-        try:
-            return not len(unknown_fields.UnknownFieldSet(message_class(path).FromString(data)))
-        except DecodeError:
-            return False
+    def fit(data: bytes, path: tuple[int, ...]) -> Fit:
+        return measure_fit(message_class(path), data)
 
+    paths = {name: path for path, name in by_path.items()}
     try:
-        locator = None if wanted else Locator(by_path, of_protoc, fits, prefers_protoc=prefers_protoc)
+        locator = None if wanted else Locator(paths, of_java, of_protoc, fit)
     except ValueError as error:
         raise SchemaError(str(error)) from None
-    return Schema("Protobuf", decode, encode, {name: path for path, name in by_path.items()}, locator=locator)
+    return Schema("Protobuf", decode, encode, {name: path for path, name in of_java.items()}, locator=locator)

@@ -4,11 +4,13 @@ import base64
 import json
 import random
 import re
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 
 from corral.registry.errors import Code, RegistryError
+from corral.registry.formats import protobuf
 from corral.registry.formats.base import Source
 from corral.registry.formats.parsing import compare, load, parse
 from tests.support.random_schema_texts import avro_text, json_schema, protobuf_text
@@ -148,6 +150,33 @@ def test_a_pattern_that_backtracks_is_stopped():
     patterns = {"patternProperties": {"^(?!x)(a+)+$": TEXT}}
     with pytest.raises(RegistryError, match="takes too long"):
         compare(parsed("JSON", thing(**{"a" * 60 + "!": TEXT}) | patterns), parsed("JSON", thing() | patterns))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"package {'.'.join(['p' * 1000] * 199)}; option (a) = {{ {' '.join(f'[k{n}]: 1' for n in range(100))} }};",
+        f'edition = "2023"; option features = {{ [{"k" * 200_000}] {{ {" ".join(f"k{n}:1" for n in range(99))} }} }};',
+        f"message M {{ extensions {', '.join(map(str, range(1, 100)))} [(a) = '{'v' * 20_000}']; }}",
+    ],
+    ids=["look-ups", "features", "ranges"],
+)
+def test_the_work_for_options_is_limited(text):
+    with pytest.raises(RegistryError, match="full names and options have more than"):
+        parsed("PROTOBUF", text)
+
+
+def test_the_work_on_one_schema_holds_up_no_other(monkeypatch):
+    first, second = (load(Source("PROTOBUF", message(f"bool at_once_{name} = 1;"))) for name in "ab")
+
+    def print_both(tree):
+        monkeypatch.undo()
+        assert "at_once_b" in pool.submit(lambda: second.text).result(timeout=60)
+        return protobuf.print_file(tree)
+
+    monkeypatch.setattr(protobuf, "print_file", print_both)
+    with ThreadPoolExecutor(1) as pool:
+        assert "at_once_a" in first.text
 
 
 def test_a_descriptor_lacks_only_the_imports_and_options_that_are_not_defined():

@@ -4,10 +4,14 @@ For each input, stored_texts.json has the canonical and the normalized text of C
 those of the release 3430eaf4 unless it refused the input.
 """
 
+import base64
+import itertools
 import json
 from pathlib import Path
 
 import pytest
+from google.protobuf.descriptor_pb2 import FileDescriptorSet
+from grpc_tools import protoc
 
 from corral.registry.formats.base import Source
 from corral.registry.formats.parsing import compare, is_equivalent, parse
@@ -94,6 +98,61 @@ async def test_features_of_a_language_do_not_take_the_other_features_away():
     registry.plant("s", "PROTOBUF", stored)
     sent = f"{head} option features.(pb.java).large_enum = true; option features.message_encoding = DELIMITED; {body}"
     assert (await registry.register("s", "PROTOBUF", sent)).number == 1
+
+
+OPTIONS = """package o; import "google/protobuf/descriptor.proto";
+    extend google.protobuf.FieldOptions { optional double d = 5000; }"""
+JAVA = 'edition = "2023"; import "google/protobuf/java_features.proto";'
+
+
+def compiled(text, folder):
+    """The descriptor that a client with generated classes sends."""
+    (folder / "a.proto").write_text(text)
+    (folder / "o.proto").write_text(OPTIONS)
+    includes = Path(protoc.__file__).with_name("_proto")
+    assert not protoc.main(["", f"-I{folder}", f"-I{includes}", f"-o{folder}/set", "a.proto"])
+    (file,) = FileDescriptorSet.FromString((folder / "set").read_bytes()).file
+    return base64.b64encode(file.SerializeToString()).decode()
+
+
+@pytest.mark.parametrize(
+    ("template", "sent", "released", "changed"),
+    [
+        ("message M { optional int32 a = 1 [default = ?]; }", "-0", "0", "1"),
+        ("message M { optional float a = 1 [default = ?]; }", "-nan", "nan", "inf"),
+        ("message M { optional double a = 1 [default = ?]; }", "-0x0", "-0", "0"),
+        ('import "o.proto"; message M { optional int32 a = 1 [(o.d) = ?]; }', "010", "8.0", "10"),
+        ('import "o.proto"; message M { optional int32 a = 1 [(o.d) = ?]; }', "-0x10", "-16.0", "16"),
+        ('import "o.proto"; message M { optional int32 a = 1 [(o.d) = ?]; }', "-nan", "nan", "0"),
+        (
+            'edition = "2024"; ? }',
+            "export message M { local enum E { A = 0; }",
+            "message M { enum E { A = 0; }",
+            "message M {",
+        ),
+        (
+            'edition = "2024"; ? }',
+            'import option "o.proto"; message M { int32 a = 1 [(o.d) = 1];',
+            "message M { int32 a = 1 [(o.d) = 1.0];",
+            'import option "o.proto"; message M { int32 a = 1 [(o.d) = 2];',
+        ),
+        (
+            JAVA + "message M { map<string, string> a = 1 [?]; }",
+            "features.(pb.java).utf8_validation = VERIFY, features.utf8_validation = NONE",
+            "features = { utf8_validation: NONE [pb.java] { utf8_validation: VERIFY } }",
+            "features.utf8_validation = NONE",
+        ),
+    ],
+)
+async def test_what_a_release_printed_differently_keeps_its_version(template, sent, released, changed, tmp_path):
+    """``released`` is the spelling of 3430eaf4."""
+    sent, released, changed = (template.replace("?", each) for each in (sent, released, changed))
+    registry = MemoryRegistry("NONE")
+    references = [registry.plant("o.proto", "PROTOBUF", OPTIONS)]
+    registry.plant("s", "PROTOBUF", released, references)
+    for text, normalize in itertools.product((sent, compiled(sent, tmp_path)), (False, True)):
+        assert (await registry.register("s", "PROTOBUF", text, references, normalize=normalize)).number == 1
+    assert (await registry.register("s", "PROTOBUF", changed, references)).number == 2
 
 
 async def test_each_spelling_gets_its_own_text_in_a_new_subject():

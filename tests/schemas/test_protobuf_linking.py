@@ -1,6 +1,7 @@
 """The linker's descriptors are protoc's, and it takes what only Confluent's registry takes."""
 
 import contextlib
+import itertools
 import random
 import re
 from pathlib import Path
@@ -9,9 +10,12 @@ import pytest
 from google.protobuf import descriptor_pb2, message_factory
 from grpc_tools import protoc
 
+from corral.registry.formats.protobuf_text import print_file
 from corral.schemas import protobuf_linking
 from corral.schemas.kinds import SchemaError, make_protobuf, make_schema
+from corral.schemas.protobuf_imports import own_imports
 from corral.schemas.protobuf_linking import Linker, messages_of
+from corral.schemas.protobuf_parser import parse_proto
 from tests.support.random_schema_texts import protobuf_text
 
 INCLUDES = Path(protoc.__file__).with_name("_proto")
@@ -29,6 +33,29 @@ EDITION = """edition = "2023"; option features.field_presence = IMPLICIT;
     message M { reserved old; M m = 1 [features.message_encoding = DELIMITED]; }
     enum E { option features = { enum_type: CLOSED }; ONE = 1; }"""
 
+KEYWORDS = r"""package a.b; import "google/protobuf/any.proto"; import "google/" 'protobuf/descriptor\x2eproto';
+    message map {} message stream { optional group Export = 1 {} }
+    message R {
+        optional double d = 1 [default = -0x0]; optional sint64 i = 2 [default = -0]; optional bytes b = 3;
+        optional google.protobuf.Any any = 4; repeated .a.b.R all = 5; required .a.b.map message = 6;
+        map<int32, .a.b.map> map = 7; oneof oneof { map reserved = 8; .a.b.stream option = 9; }
+        extensions 100, 102 to max [verification = UNVERIFIED]; reserved 10 to 12, 0xD; reserved "x" 'y', "z";
+    }
+    enum E { option allow_alias = true; max = 0; to = -1; inf = -01; reserved -9 to -5, -3, 7 to max; }
+    extend .a.b.R { optional float more = 100 [default = 0.5]; }
+    extend .google.protobuf.FileOptions { optional R r = 5000; repeated double d = 5001; optional R other = 5002; }
+    option (.a.b.r) = { message {} d: -.5e-3 [a.b.more]: -inf any { [type.googleapis.com/a.b.map] {} } all: [] };
+    option (b.other).message = {}; option (b.other).(a.b.more) = 1.;
+    option (other).b = "\ud800\u0041\udc00\ud83d\ude00\?";
+    option (d) = 010; option (d) = -0x10; option (d) = -0; option (d) = -nan; option (d) = 18446744073709551616;
+    service S { rpc rpc (stream .a.b.stream) returns (stream .a.b.R); rpc returns (.a.b.R) returns (a.b.map) { ; } };"""
+TYPE_NAMES = """edition = "2023"; package stream; message option {} message local { extensions 1; }
+    message M { local message = 1; repeated .stream.M all = 2;
+        map<string, string> m = 3 [features.utf8_validation = NONE]; }
+    extend local { option o = 1; } service S { rpc R (stream .stream.M) returns (.stream.M); }"""
+TOKEN = re.compile(r"""//.*|("(?:\\.|[^"\\])*"|'[^']*'|0x\w+|(?:\d+\.?\d*|\.\d+)(?:e[-+]\d+)?|\w+|\S)""")
+GAPS = ("", "", "", "", " ", "\r\n", "\t\f\v", "/**/", '/*/ "; // **/', "// 'import' /* \r x\n")
+
 
 def comparable(file, pool):
     """Without JSON names, and without the order in which protoc differs from Confluent's registry."""
@@ -43,17 +70,58 @@ def comparable(file, pool):
             field.ClearField("json_name")
     for field in file.extension:
         field.ClearField("json_name")
+    for method in (each for service in file.service for each in service.method):
+        method.options.SetInParent()
     return str(file)
 
 
-def test_descriptors_are_protocs(tmp_path):
-    for text in (ODD, EDITION, *(protobuf_text(random.Random(seed))[0] for seed in range(20))):
-        (tmp_path / "a.proto").write_text(text)
-        assert not protoc.main(["", f"-I{tmp_path}", f"-I{INCLUDES}", f"-o{tmp_path}/set", "a.proto"])
-        (expected,) = descriptor_pb2.FileDescriptorSet.FromString((tmp_path / "set").read_bytes()).file
-        linked = Linker({}).link("a.proto", text, keeps_options=True)
+def respaced(text, rng, gaps=GAPS):
+    """The same tokens with other white space and comments between them, and often with none."""
+    tokens = [each for each in TOKEN.findall(text) if each]
+    result = tokens[0]
+    for before, token in itertools.pairwise(tokens):
+        needs_space = before == "/" or (re.match(r"\w\w", before[-1] + token[0]) is not None)
+        result += " " * needs_space + rng.choice(gaps) + token
+    return result
+
+
+def assert_linked_as_by_protoc(text, folder):
+    (folder / "a.proto").write_bytes(text.encode())
+    assert not protoc.main(["", f"-I{folder}", f"-I{INCLUDES}", "--retain_options", f"-o{folder}/set", "a.proto"])
+    (expected,) = descriptor_pb2.FileDescriptorSet.FromString((folder / "set").read_bytes()).file
+    assert own_imports(text, ()) == list(expected.dependency)
+    # The registry stores the printed text.
+    for each in (text, print_file(parse_proto(text))):
+        linked = Linker({}).link("a.proto", each, keeps_options=True)
         assert not linked.add_custom_options(pool := linked.make_pool())
-        assert comparable(linked.descriptor, pool) == comparable(expected, pool)
+        assert comparable(linked.descriptor, pool) == comparable(expected, pool), each
+
+
+@pytest.mark.parametrize("count", [20, pytest.param(1000, marks=pytest.mark.soak)])
+def test_descriptors_are_protocs(count, tmp_path):
+    for seed in range(count):
+        text, _ = protobuf_text(rng := random.Random(seed))
+        assert_linked_as_by_protoc(respaced(text, rng), tmp_path)
+
+
+@pytest.mark.parametrize("count", [5, pytest.param(300, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("text", [ODD, EDITION, KEYWORDS, TYPE_NAMES], ids=["odd", "edition", "keywords", "type names"])
+def test_white_space_and_comments_between_tokens_do_not_count(text, count, tmp_path):
+    assert_linked_as_by_protoc(text, tmp_path)
+    for seed, gaps in enumerate(([""], [" "], *[GAPS] * count)):
+        assert_linked_as_by_protoc(respaced(text, random.Random(seed), gaps), tmp_path)
+
+
+def test_a_message_in_an_option_may_have_comments_of_the_text_format():
+    plain = "option (a) = { b: [ 1, 2 ], c { } };"
+    assert parse_proto(re.sub(r"(?<=[{\[:,12]) ", " # why\n", plain)) == parse_proto(plain)
+    with pytest.raises(ValueError, match="expected a statement"):
+        parse_proto("# why")
+
+
+def test_a_package_may_have_the_name_of_a_keyword_as_for_java():
+    (service,) = parse_proto("package stream; service S { rpc R (stream.M) returns (stream stream.M); }").services
+    assert service.methods[0][1:4] == ("stream.M", "stream.M", (False, True))
 
 
 def test_a_changed_indirect_import_is_linked_again():
@@ -98,7 +166,7 @@ def test_a_damaged_text_is_linked_or_refused(count):
     linked = 0
     for seed in range(count):
         rng = random.Random(seed)
-        tokens = re.findall(r"\w+|\s+|.", rng.choice((ODD, EDITION)))
+        tokens = re.findall(r"\w+|\s+|.", rng.choice((ODD, EDITION, KEYWORDS)))
         place = rng.randrange(len(tokens))
         tokens[place : place + rng.choice((0, 1, 1, 3, 999))] = rng.choices(tokens, k=rng.randrange(3))
         with contextlib.suppress(SchemaError):

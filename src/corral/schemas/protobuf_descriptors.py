@@ -27,6 +27,8 @@ SCALARS: Final = {
 _LABELS: Final = {"repeated": _Field.LABEL_REPEATED, "required": _Field.LABEL_REQUIRED}
 _NAMES_LENGTH_MAX: Final = 16 << 20
 """Each full name repeats those of its messages, so a small text could need gigabytes."""
+_COPY_WEIGHT: Final = 16
+"""Each range of an ``extensions`` statement gets a copy of its options. All copies may have 1 MiB."""
 
 
 class OpenOption(NamedTuple):
@@ -40,17 +42,21 @@ class OpenOption(NamedTuple):
 
 
 class NameBudget:
-    """Limits the length of all full names of a file."""
+    """Limits the length of all full names of a file, and with it the work of looking names up."""
 
     def __init__(self) -> None:
         self.length = 0
 
     def count(self, name: str) -> str:
         """Return the name. Raises ValueError."""
-        self.length += len(name)
-        if self.length > _NAMES_LENGTH_MAX:
-            raise ValueError(f"its full names have more than {_NAMES_LENGTH_MAX} characters")
+        self.add(len(name))
         return name
+
+    def add(self, length: int) -> None:
+        """Count a number of characters. Raises ValueError."""
+        self.length += length
+        if self.length > _NAMES_LENGTH_MAX:
+            raise ValueError(f"its full names and options have more than {_NAMES_LENGTH_MAX} characters")
 
 
 def option_text(option: syntax.Option, resolve: Callable[[str], str] = str) -> str:
@@ -62,9 +68,15 @@ def option_text(option: syntax.Option, resolve: Callable[[str], str] = str) -> s
             return f"{{{' '.join(f'{key}: {show(each)}' for key, each in zip(keys, value.values(), strict=True))}}}"
         if isinstance(value, list):
             return f"[{', '.join(map(show, value))}]"
-        return value if isinstance(value, syntax.Word) else f'"{_escaped(value)}"'
+        if not isinstance(value, syntax.Word):
+            return f'"{_escaped(value)}"'
+        return "nan" if value == "-nan" else value
 
     nested = option.value
+    if isinstance(nested, syntax.Word):
+        # Unlike the text format, an option takes any integer for a floating-point number.
+        with contextlib.suppress(ValueError):
+            nested = syntax.Word(syntax.parse_integer(nested))
     for step in reversed(option.path):
         nested = {f"[{step[1:-1]}]" if step[0] == "(" else step: nested}
     return show(nested)[1:-1]
@@ -84,6 +96,7 @@ class Builder:
         """The full names of the messages that no ``message`` statement declares."""
         self.text_orders: dict[str, list[str]] = {}
         """By the name of a scope with such messages, the names of its messages in the order that protoc gives them."""
+        self.option_imports = [name for kind, name in tree.imports if kind == "option"]
         self._tree = tree
         self._names = NameBudget()
         if tree.edition:
@@ -132,6 +145,7 @@ class Builder:
                 message.oneof_decl.add(name=oneof_name)
         _reserve(message, tree.reserved, past_end=1)
         for ranges, options in tree.extensions:
+            self._names.add(_COPY_WEIGHT * (len(ranges) - 1) * sum(len(option_text(each)) for each in options))
             for first, last in ranges:
                 if message.options.message_set_wire_format and last == syntax.FIELD_NUMBER_MAX:
                     end = syntax.ENUM_NUMBER_MAX
@@ -146,9 +160,10 @@ class Builder:
         if tree.key_type:
             entry = messages.add(name=syntax.entry_name(tree.name))
             entry.options.map_entry = True
-            for number, name, kind in ((1, "key", tree.key_type), (2, "value", tree.type)):
-                self._field(entry.field, None, syntax.Field("", kind, name, number, []), scope)
             field.label, field.type_name = _Field.LABEL_REPEATED, self._names.count(f"{scope}.{entry.name}")
+            features = [option for option in tree.options if option.path[0] == "features"]
+            for number, name, kind in ((1, "key", tree.key_type), (2, "value", tree.type)):
+                self._field(entry.field, None, syntax.Field("", kind, name, number, features), field.type_name)
             self.implied.add(field.type_name)
         elif tree.group is not None:
             field.name, field.type, field.type_name = tree.name.lower(), _Field.TYPE_GROUP, f"{scope}.{tree.name}"
@@ -176,10 +191,12 @@ class Builder:
             field.default_value = _escaped(value)
         else:
             field.default_value = _as_text(value)
-            if kind in SCALARS and kind != "string" and value != "-0":
+            is_float = kind in ("float", "double")
+            if kind in SCALARS and kind != "string":
                 with contextlib.suppress(ValueError):
-                    field.default_value = str(syntax.parse_integer(value))
-            if kind in ("float", "double"):
+                    number = syntax.parse_integer(value)
+                    field.default_value = "-0" if is_float and not number and value[0] == "-" else str(number)
+            if is_float:
                 field.default_value = _within_range(field.default_value, kind)
         return True
 
@@ -205,6 +222,7 @@ class Builder:
     def _options(self, owner: Any, name: str, options: Iterable[syntax.Option]) -> None:
         self._names.count(name)
         for option in (part for each in options for part in _split_features(each)):
+            self._names.add(sum(map(len, option.path)) + len(name) * _count_extensions(option))
             is_feature = option.path[0] == "features"
             if not option.is_custom and (self._tree.edition or not is_feature):
                 with contextlib.suppress(text_format.ParseError, ValueError):
@@ -213,6 +231,18 @@ class Builder:
                 if is_feature:
                     raise ValueError(f"{option_text(option)[:200]} is not known, and records may depend on it")
             self.open_options.append(OpenOption(owner, self._names.count(name), option))
+
+
+def _count_extensions(option: syntax.Option) -> int:
+    """How many names of extensions an option has. Each is looked up in all scopes around its owner."""
+    count, pending = sum(step[0] == "(" for step in option.path), [option.value]
+    while pending:
+        if isinstance(value := pending.pop(), dict):
+            count += sum(key[0] == "[" for key in value)
+            pending += value.values()
+        elif isinstance(value, list):
+            pending += value
+    return count
 
 
 def _split_features(option: syntax.Option) -> Iterator[syntax.Option]:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import json
-import re
 from typing import TYPE_CHECKING, Final
 
+from corral.schemas.protobuf_parser import list_imports
 from corral.system.input_files import read_input
 
 if TYPE_CHECKING:
@@ -52,15 +52,11 @@ GOOGLE_FILES: Final = tuple(
 """The packages protobuf and googleapis-common-protos have their descriptors."""
 _BUILT_IN: Final = ("google/protobuf/", "google/type/", *CONFLUENT_FILES)
 """A schema imports these without a reference."""
-_IMPORT: Final = re.compile(
-    r"""\bimport\s*(?:public\s*|weak\s*)?["']([^"']+)["']|//.*|/\*[\s\S]*?\*/|"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'"""
-)
-"""Comments and strings match too, so that nothing inside them is taken for an import."""
 
 
 def own_imports(text: str, built_in: tuple[str, ...] = _BUILT_IN) -> list[str]:
     """The names that a file imports, without the built-in ones."""
-    return [name for name in _IMPORT.findall(text) if name and not name.startswith(built_in)]
+    return [name for name in list_imports(text) if name and not name.startswith(built_in)]
 
 
 def read_imports(text: str, folders: Sequence[Path], *, is_for_registry: bool = True) -> dict[str, str]:

@@ -94,13 +94,20 @@ class LinkedFile:
         self.text_orders: dict[str, list[str]] = {}
         """For both, see :class:`Builder`."""
         self._open_options: list[OpenOption] = []
+        self.option_imports: list[str] = []
+        """The names in ``import option`` statements. They become ordinary imports, which all libraries know."""
         if self.is_source:
             builder = Builder(parse_proto(text, skips_custom_options=not keeps_options))
             self.descriptor, self.implied, self.text_orders = builder.file, builder.implied, builder.text_orders
             self._open_options = builder.open_options if keeps_options else []
+            self.option_imports = builder.option_imports
             has_meta = any(each.endswith(CONFLUENT_META) for each in (name, *builder.file.dependency))
             if not has_meta and _META_OPTION.search(text):
                 builder.file.dependency.append(CONFLUENT_META)
+        elif self.descriptor.syntax == "editions" and hasattr(self.descriptor, "option_dependency"):
+            self.option_imports = list(self.descriptor.option_dependency)
+            self.descriptor.dependency.extend(self.option_imports)
+            self.descriptor.ClearField("option_dependency")
         file = self.descriptor
         file.name = name
         self.wanted: list[str] = list(dict.fromkeys(file.dependency))
@@ -270,6 +277,7 @@ class Linker:
             except ValueError:
                 self._unusable.add(candidate)
                 continue
+            file.names.count(scope)
             if source and (full := find_name(name, scope, source.messages) or find_name(name, scope, source.enums)):
                 return full, source
         hint = "".join(f"; {each}: File not found" for each in file.wanted if each not in file.imports)

@@ -14,21 +14,26 @@ if TYPE_CHECKING:
 
 _NESTING_MAX: Final = 64
 """Of braces and brackets. protoc allows 32 levels of messages."""
-# Comments and strings match even if they do not end, which keeps the search linear.
+# Comments and strings match even if they do not end, which keeps the search linear. A name with dots is one token, as
+# for Java's parser. A comment that begins with `#` is a token, because only a message in an option can have it.
 _TOKEN: Final = re.compile(
     r"""(?:[\s\ufeff]++|//[^\n]*+|/\*.*?\*/)*"""
-    r"""([\w.-]++(?:(?<=[\d.][eE])\+\d+)?|"(?:[^"\\]++|\\.)*+"?|'(?:[^'\\]++|\\.)*+'?|/\*.*|.|\Z)""",
+    r"""([\w.-]++(?:(?<=[\d.][eE])\+\d+)?|"(?:[^"\\]++|\\.)*+"?|'(?:[^'\\]++|\\.)*+'?|/\*.*|#[^\n}]*+|.|\Z)""",
     re.DOTALL | re.ASCII,
 )
 _IDENTIFIER: Final = re.compile(r"[A-Za-z_]\w*", re.ASCII)
 _DOTTED: Final = re.compile(r"\.?[A-Za-z_]\w*(?:\.[A-Za-z_]\w*)*", re.ASCII)
 _WORD: Final = re.compile(r"[\w.+-]+", re.ASCII)
+_SEPARATOR: Final = re.compile("[.-]")
+_KEY_PART: Final = re.compile(r"[\w.~!$&()*+,;=%/-]+", re.ASCII)
+"""Of the name of an extension, or of the URL of a type."""
 _ESCAPE: Final = re.compile(
     r"\\(?:([0-7]{1,3})|[xX]([0-9a-fA-F]{1,2})|(u[0-9a-fA-F]{4}(?:\\u[dD][c-fC-F][0-9a-fA-F]{2})?|U[0-9a-fA-F]{8})|(.))",
     re.DOTALL,
 )
 _CONTROL: Final = dict(zip("abfnrtv", "\a\b\f\n\r\t\v", strict=True))
 _DEPTH_CHANGES: Final = {"{": 1, "[": 1, "<": 1, "}": -1, "]": -1, ">": -1}
+_IMPORT_KINDS: Final = ("public", "weak", "option")
 _QUOTES: Final = ('"', "'")
 
 
@@ -38,6 +43,11 @@ def parse_proto(text: str, *, skips_custom_options: bool = False) -> syntax.File
     Custom options can be most of a text. Those in brackets may be skipped without a check.
     """
     return _Parser(text, skips_custom_options).file()
+
+
+def list_imports(text: str) -> list[str]:
+    """The names of the files that a text imports. The rest of the text may be invalid."""
+    return _Parser(text, skips_custom_options=True).imports() if "import" in text else []
 
 
 class _Parser:
@@ -75,6 +85,28 @@ class _Parser:
         token = self._tokens[self._at]
         self._at += token in tokens
         return token if token in tokens else ""
+
+    def _keyword(self, *keywords: str) -> str:
+        """Take one of these keywords, also from the start of a token such as ``repeated.a.B`` or ``to-1``."""
+        token = self._tokens[self._at]
+        if token in keywords:
+            self._at += 1
+            return token
+        if not token.startswith(keywords):
+            return ""
+        if (keyword := _SEPARATOR.split(token, 1)[0]) not in keywords:
+            return ""
+        # In the package `stream`, Java's parser takes `stream.Event` for a type. protoc needs `stream.stream.Event`.
+        parts = token.split(".")
+        if parts[0] == self._file.package.partition(".")[0] and parts[1] not in ("", keyword):
+            return ""
+        self._tokens[self._at] = token.removeprefix(keyword)
+        return keyword
+
+    def _skip_comments(self) -> None:
+        """Skip the comments of the text format."""
+        while self._tokens[self._at].startswith("#"):
+            self._at += 1
 
     def _match(self, pattern: re.Pattern[str], what: str) -> str:
         token = self._tokens[self._at]
@@ -139,15 +171,28 @@ class _Parser:
             yield
         self._depth -= 1
 
-    def _statements(self, options: list[Option]) -> Iterator[None]:
-        """Yield before each statement in braces that is not an option."""
+    def _statements(self, options: list[Option] | None) -> Iterator[None]:
+        """Yield before each statement in braces that is not an option. Without ``options``, that word is a type."""
         self._require("{")
         for _ in self._until("}"):
-            if self._take("option"):
+            if options is not None and self._take("option"):
                 options.append(self._option())
                 self._require(";")
             elif not self._take(";"):
                 yield
+
+    def imports(self) -> list[str]:
+        names = []
+        for index, token in enumerate(self._tokens):
+            if token == "import":
+                self._at = index + 1
+                self._choice(*_IMPORT_KINDS)
+                if self._tokens[self._at].startswith(_QUOTES):
+                    try:
+                        names.append(self._string())
+                    except ValueError:
+                        break
+        return names
 
     def file(self) -> syntax.File:
         file = self._file
@@ -165,7 +210,7 @@ class _Parser:
                 if not file.package and self._take("package"):
                     file.package = self._dotted().lstrip(".")
                 elif self._take("import"):
-                    file.imports.append(syntax.Import(self._choice("public", "weak", "option"), self._string()))
+                    file.imports.append(syntax.Import(self._choice(*_IMPORT_KINDS), self._string()))
                 elif self._take("option"):
                     file.options.append(self._option())
                 elif self._tokens[self._at] != ";":
@@ -176,9 +221,13 @@ class _Parser:
     def _declaration(self, scope: syntax.Scope) -> bool:
         """Read a message, an enum or an ``extend``, if one comes next."""
         visibility = ""
-        if self._file.edition and self._tokens[self._at + 1] in ("message", "enum"):
+        if (
+            self._file.edition
+            and self._tokens[self._at + 1] in ("message", "enum")
+            and self._tokens[self._at + 2] != "="
+        ):
             visibility = self._choice("export", "local")
-        match self._choice("message", "enum", "extend"):
+        match self._choice("message", "enum") or self._keyword("extend"):
             case "message":
                 scope.messages.append(self._message(Message(self._identifier(), visibility=visibility), scope))
             case "enum":
@@ -207,7 +256,7 @@ class _Parser:
         return message
 
     def _block(self, block: Block, scope: syntax.Scope, *, is_oneof: bool) -> Block:
-        for _ in self._statements(block.options):
+        for _ in self._statements(block.options if is_oneof else None):
             block.fields.append(self._field(scope, is_in_oneof=is_oneof))
         return block
 
@@ -219,7 +268,7 @@ class _Parser:
             self._require(",")
         elif not is_in_oneof:
             is_proto2 = file.syntax != "proto3" and not file.edition
-            label = self._choice("optional", "repeated", "required" if is_proto2 else "repeated")
+            label = self._keyword("optional", "repeated", "required" if is_proto2 else "repeated")
             if is_proto2 and not label:
                 self._expected('"optional", "repeated" or "required"')
         kind = self._dotted()
@@ -238,7 +287,7 @@ class _Parser:
 
     def _enum(self, enum: syntax.Enum) -> syntax.Enum:
         for _ in self._statements(enum.options):
-            if self._take("reserved"):
+            if self._keyword("reserved"):
                 enum.reserved.append(self._reserved(syntax.ENUM_NUMBER_MAX))
                 continue
             name = self._identifier()
@@ -260,7 +309,7 @@ class _Parser:
 
     def _range(self, highest: int) -> Range:
         first = self._integer()
-        if not self._take("to"):
+        if not self._keyword("to"):
             return Range(first)
         return Range(first, highest if self._take("max") else self._integer())
 
@@ -278,7 +327,7 @@ class _Parser:
 
     def _argument(self) -> tuple[bool, str]:
         self._require("(")
-        argument = self._take("stream"), self._dotted()
+        argument = bool(self._keyword("stream")), self._dotted()
         self._require(")")
         return argument
 
@@ -315,6 +364,13 @@ class _Parser:
         return Option(tuple(path), self._value())
 
     def _value(self) -> syntax.Value:
+        """A value, without the comments around it."""
+        self._skip_comments()
+        value = self._bare_value()
+        self._skip_comments()
+        return value
+
+    def _bare_value(self) -> syntax.Value:
         if self._tokens[self._at].startswith(_QUOTES):
             return self._string()
         match self._choice("{", "<", "["):
@@ -322,6 +378,7 @@ class _Parser:
                 return self._word()
             case "[":
                 items = []
+                self._skip_comments()
                 for _ in self._until("]"):
                     items.append(self._value())
                     self._take(",")
@@ -332,12 +389,10 @@ class _Parser:
     def _members(self, end: str) -> dict[str, syntax.Value]:
         """A message in text format. The values of a repeated key become a list."""
         members: dict[str, syntax.Value] = {}
+        self._skip_comments()
         for _ in self._until(end):
-            if self._take("["):
-                key = f"[{self._word()}{f'/{self._word()}' if self._take('/') else ''}]"
-                self._require("]")
-            else:
-                key = str(self._word())
+            key = self._key()
+            self._skip_comments()
             if not self._take(":") and self._tokens[self._at] not in ("{", "<", "["):
                 self._expected("':'")
             value = self._value()
@@ -348,7 +403,18 @@ class _Parser:
             else:
                 members[key] = value
             self._choice(",", ";")
+            self._skip_comments()
         return members
+
+    def _key(self) -> str:
+        if not self._take("["):
+            return str(self._word())
+        parts: list[str] = []
+        while not parts or not self._take("]"):
+            parts.append(self._match(_KEY_PART, "']'" if parts else "a name"))
+        if "//" in (name := "".join(parts)) or "/*" in name:
+            self._fail("this name would be printed as a comment")
+        return f"[{name}]"
 
 
 def _unescape(match: re.Match[str]) -> str:
@@ -356,5 +422,7 @@ def _unescape(match: re.Match[str]) -> str:
     if other:
         return _CONTROL.get(other, other)
     if unicode:
-        return f"\\{unicode}".encode().decode("unicode_escape").encode("utf-16", "surrogatepass").decode("utf-16")
+        units = f"\\{unicode}".encode().decode("unicode_escape").encode("utf-16", "surrogatepass")
+        # protoc makes three bytes of a surrogate that is not part of a pair.
+        return units.decode("utf-16", "surrogatepass").encode(errors="surrogatepass").decode(errors="surrogateescape")
     return bytes([int(octal, 8) & 0xFF if octal else int(hexadecimal, 16)]).decode("ascii", "surrogateescape")

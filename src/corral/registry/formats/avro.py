@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import hashlib
 import json
 import re
@@ -15,6 +14,7 @@ import fastavro
 
 from corral.registry.formats.avro_rules import Graph, kind_of, label_of, resolve
 from corral.registry.formats.base import NAMES_MAX, NESTING_MAX, Parsed, dump_json, dump_json_with, load_json
+from corral.registry.formats.caching import cached_property
 from corral.schemas.avro_reading import drop_invalid_decimal
 from corral.schemas.avro_source import INNER, NAMED, PRIMITIVES, define_at_first_use, full_name, without_comments
 from corral.schemas.kinds import SchemaError
@@ -57,17 +57,17 @@ class AvroSchema(Parsed):
         self._graph = Graph(self.root)
         self._former_texts: tuple[str, ...] = ()
 
-    @functools.cached_property
+    @cached_property
     def text(self) -> str:
         """See the base class."""
         return dump_json_with(_java_double, _write(self.root, "", self._imported(), sort=False))
 
-    @functools.cached_property
+    @cached_property
     def normalized(self) -> str:
         """See the base class."""
         return dump_json_with(_java_double, _with_float_defaults(_write(self.root, "", self._imported(), sort=True)))
 
-    @functools.cached_property
+    @cached_property
     def identity(self) -> bytes:
         """See the base class."""
         return hashlib.sha256(

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import functools
 from collections import Counter
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.registry.formats.base import Comparison, Problem, dump_json
+from corral.registry.formats.caching import cached_property
 from corral.schemas.avro_source import INNER, NAMED
 
 if TYPE_CHECKING:
@@ -67,7 +67,7 @@ class Graph:
                 yield node
                 pending += reversed(_children(node))
 
-    @functools.cached_property
+    @cached_property
     def aliases(self) -> tuple[dict[str, str], dict[str, dict[str, str]]]:
         """The names of types by their aliases, and for each record the names of its fields by theirs."""
         named = [node for node in self if kind_of(node) in NAMED]

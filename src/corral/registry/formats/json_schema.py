@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final, Self
 from urllib.parse import urljoin, urlsplit
@@ -13,6 +12,7 @@ from referencing.exceptions import Unresolvable
 from referencing.jsonschema import DRAFT7, specification_with
 
 from corral.registry.formats.base import NAMES_MAX, Parsed, dump_json, dump_json_with, load_json
+from corral.registry.formats.caching import cached_property
 from corral.registry.formats.json_checks import draft_of, require_bounded, violation
 from corral.registry.formats.json_rules import ANYTHING, KEYWORDS, NOTHING, Inclusion, Shape
 from corral.schemas.kinds import SchemaError
@@ -49,17 +49,17 @@ class JsonSchema(Parsed):
         self._source_text = source.text
         self._former_texts: tuple[str, ...] = ()
 
-    @functools.cached_property
+    @cached_property
     def text(self) -> str:
         """See the base class."""
         return dump_json_with(str, load_json(self._source_text, _exact), sort=False)
 
-    @functools.cached_property
+    @cached_property
     def normalized(self) -> str:
         """See the base class."""
         return dump_json_with(str, load_json(self._source_text, _exact), sort=True)
 
-    @functools.cached_property
+    @cached_property
     def identity(self) -> str:
         """See the base class."""
         return dump_json_with(str, load_json(self._source_text, _by_value), sort=False)

@@ -4,25 +4,27 @@ from __future__ import annotations
 
 import base64
 import contextlib
-import functools
 import re
 from collections import ChainMap
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from corral.registry.formats.base import NAMES_MAX, Comparison, Parsed, Problem
+from corral.registry.formats.base import NAMES_MAX, Comparison, Parsed, Problem, Source
+from corral.registry.formats.caching import cached_property
 from corral.registry.formats.protobuf_checks import find_objection
 from corral.registry.formats.protobuf_identity import Fingerprints, fingerprints
 from corral.registry.formats.protobuf_normal import normalize_tree
 from corral.registry.formats.protobuf_text import print_file
 from corral.registry.formats.protobuf_tree import oneof_of, scalar_name, tree_of
+from corral.registry.records import PROTOBUF
 from corral.schemas.protobuf_indexes import list_messages, without_entries
 from corral.schemas.protobuf_linking import Linker, read_descriptor
 from corral.schemas.protobuf_parser import parse_proto
+from corral.schemas.protobuf_syntax import Import
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from corral.registry.formats.base import Rules, Source
+    from corral.registry.formats.base import Rules
     from corral.schemas.protobuf_syntax import File
 
 _MAIN: Final = "(schema)"
@@ -59,22 +61,22 @@ class ProtobufSchema(Parsed):
         descriptor = read_descriptor(self._source_text)
         return parse_proto(self._source_text) if descriptor is None else tree_of(descriptor)
 
-    @functools.cached_property
+    @cached_property
     def text(self) -> str:
         """See the base class."""
         return print_file(self._tree())
 
-    @functools.cached_property
+    @cached_property
     def normalized(self) -> str:
         """See the base class."""
         return print_file(normalize_tree(parse_proto(self.text), self._files))
 
-    @functools.cached_property
+    @cached_property
     def _complete(self) -> tuple[Fingerprints, bytes]:
         """What needs the custom options: the fingerprints, and the descriptor for clients."""
         return self._link_options(self._source_text)
 
-    @functools.cached_property
+    @cached_property
     def _bare_fingerprint(self) -> bytes:
         """The fingerprint without the custom options that the text of a descriptor lacks."""
         return self._link_options(self.text, only_confluents=True)[0].ordered
@@ -90,7 +92,7 @@ class ProtobufSchema(Parsed):
     @property
     def identity(self) -> object:
         """See the base class."""
-        return self._complete[0].plain, self.indexes
+        return self._complete[0].plain, self._complete[0].language_features, self.indexes
 
     def verify(self) -> None:
         """See the base class."""
@@ -107,13 +109,24 @@ class ProtobufSchema(Parsed):
         """The stored text must also give each message the index that the client writes."""
         if self._field_count != stored._field_count:
             return False
+        if self._linked.option_imports and stored._linked.is_source and not stored._linked.option_imports:
+            stored = stored._with_option_imports(self._linked.option_imports)
+        ours, theirs = self._complete[0], stored._complete[0]
+        if self._linked.is_source and ours.language_features != theirs.language_features:
+            return False
         if not normalize:
-            return self.identity == stored.identity
+            return ours.plain == theirs.plain and self.indexes == stored.indexes
         # With `normalize`, Java's serializer counts no entries of maps. The clients that send descriptors still do.
         is_counted_alike = stored.indexes == without_entries(self.indexes) or (
             stored.indexes == self.indexes and not self._linked.is_source
         )
-        return is_counted_alike and self._complete[0].ordered == stored._complete[0].ordered
+        return is_counted_alike and ours.ordered == theirs.ordered
+
+    def _with_option_imports(self, names: list[str]) -> Self:
+        """This schema with ``import option`` statements, which earlier versions of this registry did not print."""
+        tree = self._tree()
+        tree.imports += (Import("option", name) for name in names)
+        return type(self)(Source(PROTOBUF, print_file(tree), tuple(self._imports.items())))
 
     def is_equivalent(self, other: Self) -> bool:
         """Custom options do not count, because only earlier versions of this registry kept those of a descriptor.

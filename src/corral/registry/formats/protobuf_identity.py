@@ -25,11 +25,13 @@ if TYPE_CHECKING:
 
 
 class Fingerprints(NamedTuple):
-    """Neither covers the order of messages, which the indexes have."""
+    """None covers the order of messages, which the indexes have, or ``export`` and ``local``."""
 
     plain: bytes
     ordered: bytes
     """Without the order of fields, of the values of enums, and of what is reserved."""
+    language_features: list[str]
+    """The undefined features in source text, such as those of ``pb.java``. A descriptor has only their numbers."""
 
 
 def fingerprints(linked: LinkedFile, pool: Any, dropped_options: list[str]) -> Fingerprints:
@@ -45,7 +47,11 @@ def fingerprints(linked: LinkedFile, pool: Any, dropped_options: list[str]) -> F
         file.ClearField(name)
     if not file.package:
         file.ClearField("package")
-    rest = repr([sorted({*linked.wanted} - {CONFLUENT_META}), sorted(linked.exported), sorted(dropped_options)])
+    features = {each for each in dropped_options if each.partition(" ")[2].startswith("features: {[")}
+    others = sorted(each for each in dropped_options if each not in features)
+    rest = repr([sorted({*linked.wanted} - {CONFLUENT_META}), sorted(linked.exported), others])
+    if file.syntax == "editions":
+        _clear_for_generators(file)
 
     def digest(*, is_ordered: bool) -> bytes:
         _arrange(file, file.message_type, is_ordered=is_ordered)
@@ -57,7 +63,24 @@ def fingerprints(linked: LinkedFile, pool: Any, dropped_options: list[str]) -> F
     for method in (method for service in file.service for method in service.method):
         method.client_streaming, method.server_streaming = method.client_streaming, method.server_streaming
         method.options.SetInParent()
-    return Fingerprints(digest(is_ordered=False), digest(is_ordered=True))
+    return Fingerprints(digest(is_ordered=False), digest(is_ordered=True), sorted(features))
+
+
+def _clear_for_generators(owner: Any) -> None:
+    """Remove what only the generators of code read: the visibility of types, and features that are not defined."""
+    for field, value in owner.ListFields():
+        if field.name == "visibility":
+            owner.ClearField(field.name)
+        elif field.name == "options":
+            if value.HasField("features"):
+                value.features.DiscardUnknownFields()
+                if not value.features.ListFields():
+                    value.ClearField("features")
+            if not value.SerializePartialToString():
+                owner.ClearField(field.name)
+        elif field.message_type is not None and hasattr(value, "append"):
+            for each in value:
+                _clear_for_generators(each)
 
 
 def _respell(field: Any) -> None:
@@ -70,7 +93,7 @@ def _respell(field: Any) -> None:
     with contextlib.suppress(ValueError, OverflowError):
         if field.type in (field.TYPE_FLOAT, field.TYPE_DOUBLE):
             code = "f" if field.type == field.TYPE_FLOAT else "d"
-            field.default_value = struct.pack(code, float(field.default_value)).hex()
+            field.default_value = struct.pack(code, float(field.default_value.replace("-nan", "nan"))).hex()
         elif field.type == field.TYPE_BYTES:
             field.default_value = text_encoding.CUnescape(field.default_value).hex()
 

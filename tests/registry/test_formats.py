@@ -71,6 +71,8 @@ NOT_X = {"patternProperties": {"^(?!x)": TEXT}}
         ("JSON", thing(a=TEXT), thing(), ["#/properties/a PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL"]),
         ("JSON", thing(False), thing(False, a=TEXT), ["#/properties/a PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL"]),
         ("JSON", {"type": ["null", "string"], "maxLength": 2}, TEXT | {"maxLength": 3}, ["# MAX_LENGTH_DECREASED"]),
+        ("JSON", '{"maximum": 1.79769313486232E+308}', {"maximum": 1e308}, []),
+        ("JSON", {"maximum": 1e308}, '{"maximum": 1.79769313486232E+308}', ["# MAXIMUM_DECREASED"]),
         ("JSON", {"enum": [1]}, {"const": True}, ["# ENUM_ARRAY_NARROWED"]),
         ("JSON", choice(range(1501)), choice(range(1500)), []),
         (
@@ -283,6 +285,7 @@ def test_a_stored_schema_need_not_satisfy_its_metaschema(draft):
         ("JSON", {"not": {"type": [{"n": number} for number in range(20_000)]}}),
         ("JSON", {"$id": "n" * 100_000 + "/", "allOf": [{"$id": "a"}] * 200}),
         ("JSON", {"$schema": []}),
+        ("JSON", '{"maximum": 1e99999999999999999999}'),
         ("JSON", {"$ref": "file://FOLDER/other.json"}),
         ("PROTOBUF", 'import "FOLDER/other.proto";'),
         ("PROTOBUF", 'import "../../../../..FOLDER/other.proto";'),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, Final, Self
 from urllib.parse import urljoin, urlsplit
@@ -36,7 +37,7 @@ class JsonSchema(Parsed):
     """Without ``$schema`` it is draft 7."""
 
     def __init__(self, source: Source) -> None:
-        document = load_json(source.text)
+        document = load_json(source.text, _rounded)
         require_bounded(document)
         linker = _Linker(document)
         try:
@@ -67,7 +68,7 @@ class JsonSchema(Parsed):
     def verify(self) -> None:
         """See the base class."""
         if not self._former_texts:
-            document = load_json(self._source_text)
+            document = load_json(self._source_text, _rounded)
             self.objection = violation(document)
             _ = self.text, self.normalized
             self._former_texts = dump_json(document), dump_json(document, sort=True)
@@ -92,6 +93,13 @@ def _exact(text: str) -> Decimal | float:
     return float(text)
 
 
+def _rounded(text: str) -> float:
+    """The nearest double. It may be infinite, as for the ``1.79769313486232E+308`` that .NET prints for the largest."""
+    if isinstance(number := _exact(text), float) and math.isinf(number):
+        raise ValueError(f"{text[:20]} is not a finite number")
+    return float(text)
+
+
 def _by_value(text: str) -> Decimal | float:
     """A number that is printed alike for 1.5 and 1.50."""
     return float(text) if Decimal(repr(float(text))) == _exact(text) else _exact(text)
@@ -109,7 +117,7 @@ class _Linker:
     def link(self, imports: Iterable[tuple[str, str]]) -> Shape:
         root = self._draft.create_resource(self._document)
         base = root.id() or ""
-        named = [(name, self._draft.create_resource(load_json(text))) for name, text in imports]
+        named = [(name, self._draft.create_resource(load_json(text, _rounded))) for name, text in imports]
         resources = [*named, *((urljoin(base, name), resource) for name, resource in named), (base, root)]
         self._registry: Any = Registry().with_resources(resources)
         # The library fails at `dependencies` with both lists and schemas. Only anchors and inner ids need this step.

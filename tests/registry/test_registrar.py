@@ -6,8 +6,11 @@ import json
 import pytest
 
 from corral.registry.errors import Code, RegistryError
-from corral.registry.formats import avro
+from corral.registry.formats import avro, protobuf
+from corral.registry.formats.protobuf_identity import fingerprints
+from corral.registry.formats.protobuf_text import print_file
 from corral.schemas import protobuf_linking
+from corral.schemas.protobuf_parser import parse_proto
 from tests.support.registrar import MemoryRegistry
 
 
@@ -45,6 +48,17 @@ async def test_versions_and_their_import_are_parsed_once_and_not_under_the_lock(
     with pytest.raises(RegistryError, match="cannot read data of version 52"):
         await registry.register("s", kind, make(1, "double" if kind == "PROTOBUF" else "boolean"), references)
     assert not registry.calls_under_lock
+
+
+@pytest.mark.parametrize("change", ["enum E { V? = 0; }", "option (rule) = ?;", 'option (rule) = "v?";'])
+async def test_versions_with_the_same_fields_need_no_fingerprints(change, monkeypatch):
+    registry, files = MemoryRegistry("NONE"), []
+    monkeypatch.setattr(protobuf, "fingerprints", lambda *given: files.append(given) or fingerprints(*given))
+    for number in range(5):
+        text = f'syntax = "proto3"; message M {{ int32 a = 1; {change.replace("?", str(number))} }}'
+        registry.plant("s", "PROTOBUF", print_file(parse_proto(text)))
+    assert (await registry.register("s", "PROTOBUF", text.replace("4", "5"))).number == 6
+    assert len(files) == 1
 
 
 async def test_a_version_that_comes_while_a_request_waits_for_the_lock_counts():

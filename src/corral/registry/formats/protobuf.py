@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 from corral.registry.formats.base import NAMES_MAX, Comparison, Parsed, Problem, Source
 from corral.registry.formats.caching import cached_property
 from corral.registry.formats.protobuf_checks import find_objection
-from corral.registry.formats.protobuf_identity import Fingerprints, fingerprints
+from corral.registry.formats.protobuf_identity import Fingerprints, fingerprints, have_other_literals, outline
 from corral.registry.formats.protobuf_normal import normalize_tree
 from corral.registry.formats.protobuf_text import print_file
 from corral.registry.formats.protobuf_tree import oneof_of, scalar_name, tree_of
@@ -54,7 +54,6 @@ class ProtobufSchema(Parsed):
         fields = [each for one in declared for each in one.field if each.type != each.TYPE_GROUP]
         self.names = [each.name for each in (*self.file.enum_type, *declared, *fields)[-NAMES_MAX:]]
         self.size = 10 * len(source.text) + 2 * linked.names.length
-        self._field_count = sum(len(message.field) for message in declared)
         self._serialized: str | None = None
 
     def _tree(self) -> File:
@@ -70,6 +69,10 @@ class ProtobufSchema(Parsed):
     def normalized(self) -> str:
         """See the base class."""
         return print_file(normalize_tree(parse_proto(self.text), self._files))
+
+    @cached_property
+    def _outline(self) -> int:
+        return outline(self._linked)
 
     @cached_property
     def _complete(self) -> tuple[Fingerprints, bytes]:
@@ -107,7 +110,8 @@ class ProtobufSchema(Parsed):
 
     def is_stored_as(self, stored: Self, *, normalize: bool) -> bool:
         """The stored text must also give each message the index that the client writes."""
-        if self._field_count != stored._field_count:
+        # The fingerprints of all versions would take seconds.
+        if self._outline != stored._outline or have_other_literals(self.text, stored._source_text):
             return False
         if self._linked.option_imports and stored._linked.is_source and not stored._linked.option_imports:
             stored = stored._with_option_imports(self._linked.option_imports)

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import re
 import struct
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from google.protobuf import descriptor_pb2, message_factory, text_encoding
 from google.protobuf.message import DecodeError
@@ -23,6 +24,9 @@ if TYPE_CHECKING:
 
     from corral.schemas.protobuf_linking import LinkedFile
 
+_LITERAL: Final = re.compile(r"""("(?:[^"\\]++|\\.)*+"?|(?<= )(?:0|[1-9]\d{0,6})(?![\w.]))""", re.DOTALL)
+"""A string, or an integer that a float holds exactly."""
+
 
 class Fingerprints(NamedTuple):
     """None covers the order of messages, which the indexes have, or ``export`` and ``local``."""
@@ -32,6 +36,21 @@ class Fingerprints(NamedTuple):
     """Without the order of fields, of the values of enums, and of what is reserved."""
     language_features: list[str]
     """The undefined features in source text, such as those of ``pb.java``. A descriptor has only their numbers."""
+
+
+def outline(linked: LinkedFile) -> int:
+    """A hash of the fields and enum values of a file. It is much cheaper than the fingerprints, which imply it."""
+    owners = (linked.descriptor, *linked.messages.values())
+    fields = ((name, each.name, each.number) for name, message in linked.messages.items() for each in message.field)
+    values = ((each.name, each.number) for owner in owners for enum in owner.enum_type for each in enum.value)
+    return hash((len(owners), frozenset(fields), frozenset(values)))
+
+
+def have_other_literals(text: str, other: str) -> bool:
+    """Whether two printed texts differ in the values of small integers or plain strings, and in nothing else."""
+    ours, theirs = _LITERAL.split(text), _LITERAL.split(other)
+    changed = set(ours[1::2]) ^ set(theirs[1::2])
+    return ours[::2] == theirs[::2] and bool(changed) and not any("\\" in each or each == '""' for each in changed)
 
 
 def fingerprints(linked: LinkedFile, pool: Any, dropped_options: list[str]) -> Fingerprints:

@@ -7,10 +7,15 @@ only if the backlog, the binlog after that position, does not remove it.
 from __future__ import annotations
 
 import logging
+import math
+import re
 from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
+
+import pymysql
+from pymysql.constants import ER
 
 from corral.mysql.binlog.events import Change, Query, Rows
 from corral.mysql.binlog.rows import ABSENT
@@ -44,6 +49,9 @@ _CANDIDATES: Final = 100_000
 _ATTEMPTS: Final = 3
 """The source may rename the table again during the search."""
 _REMOVING_ALL: Final = (Action.TRUNCATE_TABLE, Action.CREATE_TABLE)
+_OF_A_TOOL: Final = re.compile(r"/\* gh-ost \*/|\bpt_osc_")
+"""In statements of gh-ost and pt-online-schema-change: a comment, and the names of triggers. Both copy all rows."""
+_PROGRESS_S: Final = 10.0
 
 log = logging.getLogger("corral.replicator")
 
@@ -60,6 +68,10 @@ class _RenamedError(Exception):
     """The backlog gives the table the name in the argument."""
 
 
+class _SwappedError(Exception):
+    """The backlog replaces the table with one that may leave rows out. The argument is the old table's new name."""
+
+
 class OwnRows:
     """Searches the copy of a table. ``replica_id`` is the task's number among the replicas of the source."""
 
@@ -71,6 +83,9 @@ class OwnRows:
         self._replica_id = replica_id ^ 2
         self._last: tuple[TableName, Position, str | UndecidedError] | None = None
         """The last search and its result. One statement asks several times."""
+        self.progress: str | None = None
+        """How far the running search is. For any thread."""
+        self._logged_s = 0.0
 
     def find(self, name: TableName) -> str:
         """Describe the rows that only the copy of a table has; empty if there are none. Raises UndecidedError."""
@@ -82,15 +97,38 @@ class OwnRows:
                 self._last = name, position, self._search(name, copy)
             except UndecidedError as error:
                 self._last = name, position, error
+            finally:
+                self.progress = None
         if isinstance(result := self._last[2], UndecidedError):
             raise result
         return result
 
     def _search(self, name: TableName, copy: TableSchema) -> str:
-        log.info("looking for rows that only %s has", copy.name)
-        last_name = name
+        self._logged_s = -math.inf
+        self._report(copy, 0)
+        try:
+            return self._compare(name, copy)
+        except _RemovedError:
+            return ""
+        except _SwappedError as error:
+            (replaced,) = error.args
+        # The replaced table has all rows that the copy should have, as long as the source keeps it.
+        with suppress(_RemovedError):
+            return self._compare(name, copy, replaced)
+        raise UndecidedError(f"the source has swapped it for a table with fewer rows, and has removed {replaced}")
+
+    def _report(self, copy: TableSchema, rows: int) -> None:
+        self.progress = f"looking for rows that only {copy.name} has: {rows} keys were compared"
+        if (now_s := self._source.clock.monotonic_s()) - self._logged_s >= _PROGRESS_S:
+            self._logged_s = now_s
+            log.info("%s", self.progress)
+
+    def _compare(self, name: TableName, copy: TableSchema, replaced: TableName | None = None) -> str:
+        """Compare with the table that has the name after an online schema change, or else with ``replaced``."""
+        last_name = replaced or name
         for _attempt in range(_ATTEMPTS):
             backlog = _Backlog(self._source, self._target, self._selection, self._replica_id, name, last_name)
+            backlog.follows_replaced = replaced is not None
             try:
                 schema = None if is_denied(self._source, last_name) else self._source.schema(last_name)
                 if schema is None:
@@ -102,10 +140,12 @@ class OwnRows:
                 if schema.key and tuple(map(columns.get, schema.key)) == copy.key:
                     return self._compare_keys(backlog, schema, copy, columns)
                 return self._compare_counts(backlog, schema, copy)
-            except _RemovedError:
-                return ""
             except _RenamedError as error:
                 (last_name,) = error.args
+            except pymysql.ProgrammingError as error:
+                # The next attempt finds in the backlog what has become of the table.
+                if error.args[0] != ER.NO_SUCH_TABLE:
+                    raise
         raise UndecidedError("the source keeps renaming it")
 
     def _pair_columns(self, name: TableName, schema: TableSchema, copy: TableSchema) -> dict[str, str]:
@@ -135,7 +175,7 @@ class OwnRows:
 
         def read_candidates() -> Iterator[tuple[Any, ...]]:
             original = self._source.reader(schema.with_columns(schema.key, len(key)))
-            condition, last = self._condition(backlog.name), None
+            condition, last, count = self._condition(backlog.name), None, 0
             while rows := reader.read(reader.rest_after(last) if last else None, _CHUNK_ROWS):
                 # In equal tables, the first read finds all of them.
                 found = set(
@@ -144,7 +184,8 @@ class OwnRows:
                 if others := " OR ".join(original.is_row(row) for row in rows if row[: len(key)] not in found):
                     found.update(original.read_where(f"({others}) AND ({condition})"))
                 yield from (row for row in rows if row[: len(key)] not in found)
-                last = rows[-1]
+                last, count = rows[-1], count + len(rows)
+                self._report(copy, count)
 
         # When a column gets AUTO_INCREMENT, the row with 0 gets a number.
         renumbered = _find_numbered(schema) - _find_numbered(copy)
@@ -251,7 +292,11 @@ class _Backlog:
             self.doubt = "the source does not show all rows of its binlog yet"
         if target.pending is not None and target.pending.gtid:
             self.doubt = "the target may have run the statement already"
-        self._is_swapped = False
+        self.follows_replaced = False
+        """Whether the table is the old one after an online schema change, and not the one that takes its name."""
+        self._replaced: TableName | None = None
+        """The name that an online schema change has given to the old table."""
+        self._is_by_tool = False
         self._tracker = Tracker(position, source.server)
 
     @property
@@ -313,6 +358,7 @@ class _Backlog:
             self.doubt = "the binlog has an XA transaction or a rollback"
             return
         text, name = event.text.decode(errors="replace"), self._name_now
+        self._is_by_tool |= name.table[:20] in text and bool(_OF_A_TOOL.search(text))
         statement = parse_statement(
             text, event.schema, event.session.sql_mode or 0, folds_names=self._source.folds_names
         )
@@ -323,8 +369,8 @@ class _Backlog:
             names = (((each.old or "").lower(), (each.new or "").lower()) for each in changes)
             self.refilled.update(new for old, new in names if new != old)
         is_replacing = statement.action in _REMOVING_ALL and not statement.is_conditional
-        if statement.swapped == name:
-            self._is_swapped = True
+        if statement.swapped == name and not self.follows_replaced:
+            self._replaced = self._replaced or statement.moves[name]
         elif name in statement.moves:
             self._name_now = statement.moves[name]
         elif may_remove(statement, name) or (is_replacing and name in statement.tables):
@@ -346,8 +392,14 @@ class _Backlog:
         return []
 
     def refuse_doubt(self, schema: TableSchema, copy: TableSchema) -> None:
-        """Raises UndecidedError if the source may have removed other rows than the events have shown."""
-        if self._is_swapped and len(schema.unique_keys) > len(copy.unique_keys):
-            self.doubt = "an online schema change leaves out the rows that break a new unique key"
+        """Raises UndecidedError or _SwappedError if the source may have removed more rows than the events show."""
         if self.doubt:
             raise UndecidedError(self.doubt)
+        if self._replaced is None:
+            return
+        mark, keys = self._target.marks.get(copy.name), [{*columns} for _, columns in copy.unique_keys]
+        expects_own = (mark is not None and mark.differs) or self._target.has_other_writers(copy.name)
+        # An online schema change leaves out the rows that break a new unique key.
+        has_new_key = any(not any(key <= {*columns} for key in keys) for _, columns in schema.unique_keys)
+        if has_new_key or not (self._is_by_tool or expects_own):
+            raise _SwappedError(self._replaced)

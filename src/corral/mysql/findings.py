@@ -21,6 +21,15 @@ class Finding(NamedTuple):
     """Whether a task waits for it to be solved: a server is away, a privilege is missing."""
 
 
+class Difference(NamedTuple):
+    """How the rows of a copy differ from those of the source."""
+
+    text: str = ""
+    """Empty if they do not."""
+    is_evidence: bool = False
+    """Whether neither an archive nor pruning explains it."""
+
+
 def raise_for_errors(findings: Iterable[Finding]) -> None:
     """Raises ReplicationError, or UnreachableError if all errors may pass."""
     errors = [finding for finding in findings if finding.is_error]

@@ -1,12 +1,14 @@
 """What an operator does around a task: a checkpoint belongs to one task and its tables, and DDL is checked.
 
-``REPLICATOR_OPERATOR_SEEDS=75`` runs that many random sequences for each pair of servers.
+``REPLICATOR_OPERATOR_SEEDS=75`` runs that many random sequences for each pair of servers. To repeat one, add
+``-k "seed086"``; the numbers are in the names of the tests.
 """
 
 import json
 import logging
 import os
 import re
+import signal
 from collections import Counter
 from contextlib import ExitStack, closing
 from dataclasses import replace
@@ -22,6 +24,7 @@ from corral.mysql.checks.task import check_task
 from corral.mysql.errors import ReplicationError
 from corral.mysql.settings import Topics, read_task
 from corral.mysql.sinks import topic_sink
+from corral.mysql.sinks.database import own_rows
 from corral.mysql.sinks.database.ownership import InspectionTimer
 from corral.mysql.source.database import Source
 from corral.mysql.source.start_position import read_position
@@ -165,7 +168,8 @@ def _sequences():
     pairs = [(MARIADB, MARIADB), (MYSQL, MARIADB), (MARIADB, MYSQL), (MYSQL, MYSQL)]
     for seed in range(len(pairs) * max(SEEDS, 1)):
         marks = [pytest.mark.soak] if not SEEDS and seed > 1 else []
-        yield pytest.param(*pairs[seed % len(pairs)], seed, marks=marks)
+        pair = pairs[seed % len(pairs)]
+        yield pytest.param(*pair, seed, marks=marks, id=f"{'-'.join(pair)}-seed{seed:03}")
 
 
 @pytest.mark.parametrize(("source", "target", "seed"), list(_sequences()))
@@ -183,6 +187,23 @@ def test_an_emptied_table_gets_a_snapshot_and_keeps_its_definition(shop):
     task.write("INSERT INTO t (id) VALUES (4)", "UPDATE t SET v = 1")
     task.copy()
     assert ("own", 1, (1, "v")) in indexes_of(task.target, f"{task.name}.t")
+
+
+def test_an_emptied_table_gets_the_ddl_that_it_has_missed(shop):
+    task = shop(*KEYED, "ALTER TABLE t ADD old INT, ADD UNIQUE u (v)")
+    task.copy()
+    task.tamper("ALTER TABLE t ADD KEY own (v, id)")
+    own = Counter([("own", 1, (1, "v")), ("own", 1, (2, "id"))])
+    for change, is_left in ("DROP KEY u, ADD KEY k (v)", False), ("DROP old", False), ("ADD new INT", True):
+        if is_left:
+            task.select(renamed={f"{task.name}.t": "u"})
+            with task:
+                task.catch_up()
+            task.select(renamed={})
+        task.tamper("DELETE FROM t")
+        task.write(f"ALTER TABLE t {change}", "UPDATE t SET v = 1")
+        task.copy()
+        assert indexes_of(task.target, f"{task.name}.t") == indexes_of(task.source, f"{task.name}.t") + own
 
 
 def test_a_table_that_is_emptied_right_before_a_conflict_gets_a_snapshot(shop, monkeypatch):
@@ -277,6 +298,49 @@ def test_a_truncate_that_the_task_writes_after_stops_it(shop, monkeypatch, table
         is_due.append(True)
         with pytest.raises(ReplicationError, match=difference):
             task.wait(lambda: False)
+
+
+@pytest.mark.parametrize("pair", [(MYSQL, MARIADB), (MARIADB, MYSQL)], ids=["mariadb", "mysql"])
+def test_the_writes_of_a_task_hide_neither_a_reload_nor_a_rebuild(shop, caplog, monkeypatch, pair):
+    is_due = []
+    monkeypatch.setattr(InspectionTimer, "run_if_due", lambda _, inspect: is_due and is_due.pop() and inspect())
+    task = shop(*KEYED, pair=pair)
+    task.copy()
+
+    def change_and_write(number, *statements):
+        task.tamper(*statements)
+        task.write(f"INSERT INTO t (id) VALUES ({number})")
+        task.catch_up()
+        is_due.append(True)
+
+    with task:
+        change_and_write(4, "DELETE FROM t WHERE id = 1", "OPTIMIZE TABLE t")
+        task.wait(lambda: "1 rows are missing (`id` = 1): unless" in caplog.text)
+        change_and_write(5, "DROP TABLE t", KEYED[0], "INSERT INTO t (id) VALUES (3), (4)")
+        with pytest.raises(ReplicationError, match="2 rows are missing"):
+            task.wait(lambda: False)
+
+
+def test_a_restart_of_the_target_hides_no_reload(shop):
+    task = shop(*KEYED)
+    task.copy()
+    task.tamper("TRUNCATE t", "INSERT INTO t (id) VALUES (3)")
+    ((loaded_s,),) = task.tamper("SELECT UNIX_TIMESTAMP()")
+    task.target.kill(signal.SIGTERM)
+    wait_until(lambda: task.source.run(f"SELECT 1 FROM DUAL WHERE UNIX_TIMESTAMP() > {loaded_s}"))
+    task.target.start()
+    task.stops("2 rows are missing")
+
+
+def test_other_values_stop_a_task_after_a_rebuild_until_a_rewind_accepts_them(shop, caplog):
+    task = shop(*KEYED)
+    task.copy()
+    task.tamper("UPDATE t SET v = 7 WHERE id = 1", "OPTIMIZE TABLE t")
+    task.stops("1 rows are changed")
+    with task.starting_at(task.own_position()):
+        task.catch_up()
+    task.tamper("OPTIMIZE TABLE t")
+    task.logs(caplog, "1 rows are changed (`id` = 1): unless")
 
 
 def test_an_emptied_table_gets_its_snapshot_after_a_skip(shop):
@@ -390,13 +454,14 @@ def test_a_task_that_is_created_again_compares_its_tables(shop, caplog):
     assert "is dropped with what only the target has: column own" in caplog.text
 
 
-def test_a_task_that_is_created_again_does_not_double_newer_rows(shop):
+@pytest.mark.parametrize("is_new", [True, False], ids=["created again", "paused"])
+def test_a_task_does_not_double_newer_rows(shop, is_new):
     task = shop(*KEYLESS)
     task.copy()
     task.write("INSERT INTO t VALUES (2)")
     task.wait_for_next_second()
     task.tamper("DELETE FROM t", "INSERT INTO t VALUES (1), (2)")
-    task.notes = Memory()
+    task.notes = Memory() if is_new else task.notes
     for _ in range(2):
         task.stops("at least 1 rows more than the source had at the checkpoint")
     assert task.is_same()
@@ -622,6 +687,42 @@ def test_only_rows_that_the_backlog_does_not_remove_keep_a_table_from_its_snapsh
         task.tamper("DROP TABLE t")
     task.copy("u" if backlog == "rename" else "t")
     assert "loses them now" not in caplog.text
+
+
+_PURGE = ("CREATE TABLE _t_new LIKE t", "INSERT INTO _t_new SELECT * FROM t WHERE id > 2")
+_NARROWER = (
+    "CREATE TABLE _t_new (id INT PRIMARY KEY, v INT, UNIQUE (v))",
+    "INSERT IGNORE INTO _t_new SELECT * FROM t",
+)
+_RENAME = "RENAME TABLE t TO _t_old, _t_new TO t"
+_END_OF_TOOL = ("DROP TABLE _t_old", "CREATE TRIGGER pt_osc_t_del AFTER DELETE ON t FOR EACH ROW SET @a = 1")
+
+
+@pytest.mark.parametrize(
+    "statements",
+    [(*_PURGE, _RENAME), (*_PURGE, _RENAME, "DROP TABLE _t_old"), (*_NARROWER, _RENAME, *_END_OF_TOOL)],
+    ids=["purge", "purge and drop", "narrower key"],
+)
+def test_a_swap_may_leave_rows_out(shop, caplog, statements):
+    task = shop(*KEYED, "UPDATE t SET v = 1", "ALTER TABLE t ADD UNIQUE (v, id)")
+    task.copy()
+    task.write(*statements)
+    task.copy()
+    assert task.count() == 1
+    assert ("loses them now" in caplog.text) == ("DROP TABLE _t_old" in statements)
+
+
+def test_a_tool_leaves_no_rows_out_and_a_long_search_shows_its_progress(shop, monkeypatch):
+    task = shop(*KEYED)
+    task.copy()
+    task.write("SET sql_log_bin = 0", "DELETE FROM t WHERE id = 1")
+    task.write(_PURGE[0], "INSERT INTO _t_new SELECT * FROM t", _RENAME, *_END_OF_TOOL)
+    delays, find_remaining = [], own_rows._find_remaining
+    monkeypatch.setattr(
+        own_rows, "_find_remaining", lambda *args: delays.append(task._replication.delay()) or find_remaining(*args)
+    )
+    task.stops(r"rows that only the target has \(the row `id` = 1\)")
+    assert delays[0] == f"looking for rows that only {task.name}.t has: 3 keys were compared"
 
 
 @pytest.mark.parametrize(

@@ -61,13 +61,31 @@ _KNOWN_BEFOREHAND = (
 """The failures that ``check`` must report, too."""
 
 
+class _Session:
+    """A server whose ``run`` keeps one connection. Polling with new ones would cost more than the task does."""
+
+    def __init__(self, server):
+        self._server = server
+        self._connection = server.connect(ssl_disabled=True)
+        self.close = self._connection.close
+
+    def __getattr__(self, name):
+        return getattr(self._server, name)
+
+    def run(self, *statements):
+        with self._connection.cursor() as cursor:
+            for statement in statements:
+                cursor.execute(statement)
+            return cursor.fetchall()
+
+
 class RandomOperator:
     """One sequence."""
 
     def __init__(self, source, target, name, seed):
-        self._source, self._target, self._name = source, target, name
+        self._source, self._target, self._name = _Session(source), _Session(target), name
         self._rng = random.Random(seed)
-        self._task = task = Task(source, target, name, include=(name,))
+        self._task = task = Task(self._source, self._target, name, include=(name,))
         task.settings = replace(task.settings, source=replace(task.settings.source, user=name))
         task.notes = Memory()
         self._is_running = False
@@ -77,6 +95,8 @@ class RandomOperator:
         self._hidden = set()
         self._conversions = []
         self._numbers = iter(range(100, 10**9))
+        self._names = iter(range(100, 10**9))
+        """For columns and indexes. The writer takes ``_numbers`` at its own pace, which no seed repeats."""
         self._writing = threading.Lock()
         self._has_ended = threading.Event()
         self.history = []
@@ -106,6 +126,8 @@ class RandomOperator:
             self._pause()
             self._source.run(f"DROP DATABASE {self._name}", f"DROP USER {self._name}")
             self._drop_copies()
+            self._source.close()
+            self._target.close()
 
     def _prepare(self):
         name = self._name
@@ -217,7 +239,7 @@ class RandomOperator:
         for _ in range(rng.randint(1, 4)):
             indexes = sorted({name for name, _, _ in indexes_of(self._source, f"{self._name}.{table}")} - {"PRIMARY"})
             columns = rng.choice(["p_id", "p_id, x", "p_id, id", "p_id, id, x"] if table in "cd" else ["x", "x, id"])
-            new, (definition, conversion) = next(self._numbers), rng.choice(_COLUMNS)
+            new, (definition, conversion) = next(self._names), rng.choice(_COLUMNS)
             changes = [f"ADD UNIQUE ({columns})", f"ADD INDEX ({columns})", f"ADD INDEX i{new} ({columns})"] * 2
             changes += [f"DROP INDEX {rng.choice(indexes)}"] * 5 if indexes else []
             changes += [f"RENAME INDEX {rng.choice(indexes)} TO i{new}"] if indexes else []

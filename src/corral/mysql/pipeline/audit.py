@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from corral.mysql.binlog.positions import Position
+    from corral.mysql.findings import Difference
     from corral.mysql.schema.selection import TableName
     from corral.mysql.sinks.base import Sink, SinkContext
 
@@ -44,7 +45,7 @@ class Audit:
         self._is_closed = False
         self._committed = self._wanted = (0, 0)
         """Where in the binlog the target is known to be, and where the comparison waits for it."""
-        self._results: list[tuple[TableName, int, str | None]] = []
+        self._results: list[tuple[TableName, int, Difference | None]] = []
         self._undecided: set[TableName] = set()
         self._backoff = Backoff(_FIRST_RETRY_S, _LONGEST_RETRY_S, clock=self._clock.monotonic_s)
         self._retry_s = 0.0
@@ -114,7 +115,7 @@ class Audit:
             finally:
                 self._results.append((name, number, difference))
 
-    def _compare(self, name: TableName) -> str:
+    def _compare(self, name: TableName) -> Difference:
         with ExitStack() as opened:
             self._servers = source, target = [
                 opened.enter_context(closing(Source(address, self._clock)))

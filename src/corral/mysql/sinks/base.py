@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.events import Batch, Event, Query, Rows, Transaction
     from corral.mysql.binlog.positions import Position
     from corral.mysql.binlog.tables import Table
-    from corral.mysql.findings import Finding
+    from corral.mysql.findings import Difference, Finding
     from corral.mysql.schema.changes import Statement
     from corral.mysql.schema.selection import TableName
     from corral.mysql.schema.tables import TableSchema
@@ -216,8 +216,8 @@ class Sink(ABC):
         """Called when the run has caught up and no table is pending: the sink may add tables to the snapshot."""
         return
 
-    def end_doubt(self, name: TableName, difference: str) -> None:
-        """Called when one of :attr:`doubts` was compared. ``difference`` is empty if it has the source's rows."""
+    def end_doubt(self, name: TableName, difference: Difference) -> None:
+        """Called when one of :attr:`doubts` was compared."""
         return
 
     @property

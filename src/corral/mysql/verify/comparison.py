@@ -16,6 +16,7 @@ from pymysql.constants import ER
 from corral.mysql.binlog.json_documents import TypedJson
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import ReplicationError
+from corral.mysql.findings import Difference
 from corral.mysql.schema.selection import Selection
 from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.servers import quoted
@@ -136,8 +137,8 @@ def compare_again(
 
 def audit_table(
     source: Source, target: Source, settings: TaskSettings, name: TableName, catch_up: Callable[[], None]
-) -> str:
-    """How the rows of a copy differ from the source's, for its running task; empty if they do not.
+) -> Difference:
+    """How the rows of a copy differ from the source's, for its running task.
 
     Columns that only the target has, rows of other tasks, and rows that are missing or added on purpose do not count.
     Raises ReplicationError if the rows cannot be compared now.
@@ -149,15 +150,14 @@ def audit_table(
         raise ReplicationError(f"{settings.source} lacks the privilege SELECT for it")
     result = _Audit(source, target, settings, name, catch_up).run(0)
     if result.is_same:
-        return ""
+        return Difference()
     # DDL that was on the way makes the result void.
     catch_up()
     if result.is_undecided:
         raise ReplicationError(str(result.problem))
     kinds = {"missing": result.missing, "changed": result.changed, "only at the target": result.added}
-    return result.problem or ", ".join(
-        f"{len(keys)} rows are {kind} ({keys[0]})" for kind, keys in kinds.items() if keys
-    )
+    text = ", ".join(f"{len(keys)} rows are {kind} ({keys[0]})" for kind, keys in kinds.items() if keys)
+    return Difference(result.problem or text, is_evidence=bool(result.changed))
 
 
 def _compare_indexes(

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.mysql.binlog.tables import Kind
 from corral.mysql.errors import RefusedChangeError, ReplicationError
-from corral.mysql.findings import raise_for_errors, some
+from corral.mysql.findings import Difference, raise_for_errors, some
 from corral.mysql.schema.changes import parse_statement
 from corral.mysql.schema.selection import OWN_DATABASE, TableName
 from corral.mysql.schema.shapes import is_index, part_name, read_target_shape
@@ -182,7 +182,7 @@ class CopiedTables:
         watch.stamp(self._complete)
         for name in sorted(self._complete) if watch.stops else ():
             mark = watch.mark(name)
-            if mark and not (mark.has_key or mark.differs) and mark.is_suspect and (name in written or mark.difference):
+            if mark and not (mark.has_key or mark.differs) and (name in written or mark.difference):
                 self._refuse_newer_rows(name)
 
     def _refuse_newer_rows(self, name: TableName) -> None:
@@ -191,7 +191,8 @@ class CopiedTables:
             return
         with suppress(UndecidedError):
             if rows := self._find_own_rows(name):
-                self.watch.judge(name, f"it has {rows} more than the source had at the checkpoint")
+                text = f"it has {rows} more than the source had at the checkpoint"
+                self.watch.judge(name, Difference(text, is_evidence=True))
 
     def _leave_tables(self, names: list[TableName], before: Selection) -> set[TableName]:
         """Forget the copies that the settings no longer lead to. Returns the tables that have another one now."""

@@ -187,6 +187,17 @@ def read_creation_time(run: Callable[[str], Any], table: TableName) -> int:
     return _read_times(run, [table], "create_time").get(table, 0)
 
 
+def has_restarted(run: Callable[[str], Any], since_s: int) -> bool:
+    """Whether the server has started after a time, in seconds since 1970."""
+    return bool(run(f"SHOW GLOBAL STATUS WHERE variable_name = 'Uptime' AND UNIX_TIMESTAMP() - value > {since_s}"))
+
+
+def count_replacing_statements(run: Callable[[str], Any]) -> int:
+    """How many statements the server has begun that can give a table other rows. A rebuild is none of them."""
+    names = "'Com_create_table', 'Com_rename_table', 'Com_truncate'"
+    return sum(int(count) for _, count in run(f"SHOW GLOBAL STATUS WHERE variable_name IN ({names})"))
+
+
 def _read_times(run: Callable[[str], Any], tables: Collection[TableName], column: str) -> dict[TableName, int]:
     by_schema: dict[str, list[str]] = {}
     for schema, table in tables:

@@ -9,7 +9,14 @@ from corral.mysql.findings import Finding, some
 from corral.mysql.schema.selection import OWN_DATABASE, TableName
 from corral.mysql.schema.shapes import read_target_shape
 from corral.mysql.sinks.database.checkpoints import read_other_marks
-from corral.mysql.sinks.database.marks import Mark, has_rows, read_creation_time, read_identities, read_update_times
+from corral.mysql.sinks.database.marks import (
+    Mark,
+    has_restarted,
+    has_rows,
+    read_creation_time,
+    read_identities,
+    read_update_times,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -142,13 +149,12 @@ def check_taken_tables(
             yield Finding(True, problem, remedy)
 
 
-def find_loaded(
+def _find_replaced(
     run: Callable[[str], Any], marks: Mapping[TableName, Mark], seen: Mapping[TableName, Sighting], committed_s: int
-) -> list[TableName]:
-    """The tables that were replaced, and have got rows since the task's commit at ``committed_s``.
+) -> dict[TableName, int]:
+    """The creation time of each table that has rows, and was replaced or rebuilt without the checkpoint.
 
-    A rebuild in place writes no rows. After a failover or a restore of the whole target, the checkpoint has come with
-    the rows.
+    After a failover or a restore of the whole target, the checkpoint has come with the rows.
     """
     replaced = {}
     for table in marks.keys() & seen.keys():
@@ -159,7 +165,24 @@ def find_loaded(
         is_replaced = before.differs_from(now) and not marks[table].is_left
         if is_replaced and is_same_server and seen[table].has_rows and not is_shared:
             replaced[table] = now.created_s
-    if not replaced or read_creation_time(run, TableName(OWN_DATABASE, "tasks")) > committed_s:
+    return {} if replaced and read_creation_time(run, TableName(OWN_DATABASE, "tasks")) > committed_s else replaced
+
+
+def find_possibly_loaded(
+    run: Callable[[str], Any], marks: Mapping[TableName, Mark], seen: Mapping[TableName, Sighting], committed_s: int
+) -> list[TableName]:
+    """The replaced tables that any session has written to, or whose writes the server has forgotten at a restart."""
+    if not (replaced := _find_replaced(run, marks, seen, committed_s)):
+        return []
+    written = read_update_times(run, replaced).items()
+    return [table for table, written_s in written if written_s or has_restarted(run, max(committed_s, replaced[table]))]
+
+
+def find_loaded(
+    run: Callable[[str], Any], marks: Mapping[TableName, Mark], seen: Mapping[TableName, Sighting], committed_s: int
+) -> list[TableName]:
+    """The replaced tables that have got rows since the task's commit at ``committed_s``. A rebuild writes none."""
+    if not (replaced := _find_replaced(run, marks, seen, committed_s)):
         return []
     # These times are whole seconds. In that of the commit, the task itself has written to a table that is older.
     return sorted(

@@ -23,6 +23,7 @@ from corral.mysql.schema.shapes import (
     unmatched_indexes,
 )
 from corral.mysql.servers import quoted
+from corral.mysql.sinks.database.marks import has_rows
 from corral.mysql.source.privileges import is_denied
 
 if TYPE_CHECKING:
@@ -113,6 +114,19 @@ class ShapeAlignment:
                 mark.is_altered = False
                 self._watch.store(name, mark)
 
+    def align_emptied(self, name: TableName) -> None:
+        """Compare an emptied copy before its snapshot. DDL does not reach a table that waits for one."""
+        table = self._selection.target(name)
+        mark = self._target.marks.get(table)
+        if mark is None or not mark.made or mark.origin != name or self._target.tables.schema(table) is None:
+            return
+        if not has_rows(self._target.query, table):
+            mark.is_left = False
+            self._watch.store(name, mark)
+            self._target.commit()
+            if reading := self._read(name):
+                self._align(name, reading)
+
     def _can_align(self, name: TableName) -> bool:
         return not (is_denied(self._source, name) or self._source.sharing(self._selection, name))
 
@@ -128,7 +142,8 @@ class ShapeAlignment:
         mark, ours = self._watch.note_own_parts(name), reading.shape
         if mark is None or not ours:
             return
-        self._keep_as_own(name, mark, ours)
+        if self._tables.is_complete(name):
+            self._keep_as_own(name, mark, ours)
         theirs, left_alone = mark.made, {*mark.own, *mark.omitted, *mark.dropped}
         parts = [part for part in {**theirs, **ours} if part not in left_alone and ours.get(part) != theirs.get(part)]
         # A person's index has the name that the source has chosen, so the target has given the source's another one.

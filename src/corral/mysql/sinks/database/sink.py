@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from corral.mysql.binlog.events import Batch, Event, Rows, Transaction
     from corral.mysql.binlog.positions import Position
     from corral.mysql.binlog.tables import Table
+    from corral.mysql.findings import Difference
     from corral.mysql.schema.changes import Statement
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.settings import TaskSettings
@@ -83,6 +84,7 @@ class DatabaseSink(Sink):
         # A skip, and the repetition of a run, are about one transaction. A snapshot would make it another one.
         self._fills_from = source.log_end().place if context.skips or context.is_careful else None
         """Emptied tables get snapshots from here on: the end of the binlog at the start. None: they do already."""
+        self._own_rows = None if settings.two_way else OwnRows(source, target, selection, settings.replica_id)
         self._tables = tables = CopiedTables(
             source,
             target,
@@ -90,7 +92,7 @@ class DatabaseSink(Sink):
             self._snapshot,
             adjustments,
             watch,
-            None if settings.two_way else OwnRows(source, target, selection, settings.replica_id),
+            self._own_rows,
             fills_empty=fills_empty,
             fills_emptied=fills_empty and self._fills_from is None,
         )
@@ -301,6 +303,8 @@ class DatabaseSink(Sink):
         self._source.forget_schemas()
 
     def create_table(self, name: TableName, definition: str) -> None:
+        if self._snapshot.pending[name].phase is Phase.WAITING:
+            self._alignment.align_emptied(name)
         self._tables.create(name, definition)
         self._unchanged.add(name)
 
@@ -339,7 +343,7 @@ class DatabaseSink(Sink):
         if self._empty_copies is not None:
             self._empty_copies.warn(name for names in self._tables.origins().values() for name in names)
 
-    def end_doubt(self, name: TableName, difference: str) -> None:
+    def end_doubt(self, name: TableName, difference: Difference) -> None:
         self._watch.judge(name, difference)
 
     def restart_snapshot(self, name: TableName) -> None:
@@ -400,6 +404,10 @@ class DatabaseSink(Sink):
 
     def forget(self, transaction: str) -> None:
         self._target.forget(transaction)
+
+    @property
+    def delay(self) -> str | None:
+        return self._own_rows.progress if self._own_rows else None
 
     @property
     def conflicts(self) -> int:

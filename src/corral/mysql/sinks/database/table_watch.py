@@ -17,7 +17,7 @@ from corral.mysql.schema.shapes import PRIMARY, is_index, part_definitions, read
 from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.servers import quoted
 from corral.mysql.sinks.database.checkpoints import read_other_marks
-from corral.mysql.sinks.database.marks import Identity, Mark, has_rows, read_identities
+from corral.mysql.sinks.database.marks import Identity, Mark, count_replacing_statements, has_rows, read_identities
 from corral.mysql.sinks.database.ownership import (
     AFTER_DIFFERENCE,
     REFILLED,
@@ -27,12 +27,14 @@ from corral.mysql.sinks.database.ownership import (
     Sighting,
     check_reloaded,
     find_loaded,
+    find_possibly_loaded,
     look_at,
 )
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
 
+    from corral.mysql.findings import Difference
     from corral.mysql.schema.selection import Selection, TableName
     from corral.mysql.sinks.database.target import Target
     from corral.mysql.source.database import Source
@@ -50,7 +52,7 @@ class TableWatch:
     """Methods take the names of the source. They change only marks, which the caller commits.
 
     A doubt has a table compared with the source. A target may differ on purpose, and maintenance also changes the
-    identity of a table. So a difference stops the task only if there is evidence that the rows are other ones.
+    identity of a table. So missing or added rows stop the task only if the table may have been loaded again.
 
     Args:
         is_two_way: others change the target by design, so no table gets a mark.
@@ -69,6 +71,10 @@ class TableWatch:
         self._numbers = count()
         self._last_rows: dict[TableName, str] = {}
         """The condition for the row that had the highest key at the last inspection, by the table of the target."""
+        self._statements = 0
+        """What :func:`count_replacing_statements` gave before the last :meth:`look`."""
+        self._inspected_at: dict[TableName, int] = {}
+        """That number at the last inspection of each table of the target."""
 
     @property
     def is_active(self) -> bool:
@@ -89,6 +95,7 @@ class TableWatch:
     def look(self, names: Collection[TableName]) -> dict[TableName, Sighting]:
         """The copies that exist, by their names at the target."""
         target = self._target
+        self._statements = count_replacing_statements(target.query)
         return look_at(target.query, target.server, target.task, set(map(self._selection.target, names)))
 
     def take(self, name: TableName, *, is_made: bool, is_repeated: bool = False, seen: Sighting | None = None) -> None:
@@ -142,9 +149,7 @@ class TableWatch:
         """Compare tables with their marks, and doubt those that were replaced. Returns those that have changed."""
         changes: dict[TableName, Change] = {}
         copies = {name: table for name in names if self.mark(name) and (table := self._selection.target(name)) in seen}
-        # The time of the last write tells nothing if the task has written, too.
-        idle = {table: mark for table in {*copies.values()} - self._marks.written if (mark := self._marks.get(table))}
-        loaded = find_loaded(self._target.query, idle, seen, self._target.committed_s)
+        loaded = self._find_loaded(copies.values(), seen)
         for name, table in copies.items():
             mark, sighting = self._marks.get(table), seen[table]
             assert mark is not None
@@ -162,11 +167,23 @@ class TableWatch:
                 self.doubts[name] = next(self._numbers)
             if table in self._marks.written or name in changes or table not in self._last_rows:
                 self._last_rows[table] = self._find_last_row(table)
+            self._inspected_at[table] = self._statements
             self._marks.written.discard(table)
             self._marks.growth.pop(table, None)
             if sighting.has_rows:
                 self._marks.growth[table] = 0
         return changes
+
+    def _find_loaded(self, tables: Collection[TableName], seen: Mapping[TableName, Sighting]) -> set[TableName]:
+        """The replaced tables of the target for which nothing shows that they were only rebuilt."""
+        run, committed_s = self._target.query, self._target.committed_s
+        marks = {table: mark for table in tables if (mark := self._marks.get(table))}
+        # The time of the last write proves nothing if the task has written, too.
+        idle = {table: mark for table, mark in marks.items() if table not in self._marks.written}
+        possible = find_possibly_loaded(run, marks, seen, committed_s)
+        statements = count_replacing_statements(run) if possible else 0
+        unexplained = [table for table in possible if self._inspected_at.get(table) != statements]
+        return {*find_loaded(run, idle, seen, committed_s), *unexplained}
 
     def _is_altered_by_person(self, name: TableName, mark: Mark) -> bool:
         """Whether a table has a column or an index that no dump of either side has. ALTER TABLE may copy the rows."""
@@ -212,7 +229,10 @@ class TableWatch:
         target = self._target
         seen = look_at(target.query, target.server, target.task, origins) if self.is_active else {}
         for table, name in origins.items():
-            self._marks.put(table, seen[table].new_mark(name, is_left=True) if table in seen else None)
+            mark, old = seen[table].new_mark(name, is_left=True) if table in seen else None, self._marks.get(table)
+            if mark is not None and old is not None:
+                mark.made, mark.own, mark.omitted, mark.dropped = old.made, old.own, old.omitted, old.dropped
+            self._marks.put(table, mark)
 
     def note_differing(self, name: TableName) -> None:
         """Note that rows are missing from a copy, or added to it, on purpose."""
@@ -248,9 +268,11 @@ class TableWatch:
             self.note_differing(name)
         self.trust(name)
 
-    def judge(self, name: TableName, difference: str) -> None:
-        """Take the result of a comparison, and commit it. Raises ReplicationError if the rows of a suspect differ."""
-        mark = self.mark(name)
+    def judge(self, name: TableName, found: Difference) -> None:
+        """Take the result of a comparison, and commit it. Raises ReplicationError unless it may be on purpose."""
+        mark, difference = self.mark(name), found.text
+        if mark is not None and found.is_evidence and not mark.differs:
+            mark.is_suspect = True
         if mark is None or not (difference and self.stops and mark.is_suspect):
             if mark is not None and difference:
                 problem = describe_difference(self._selection.target(name), replace(mark, difference=difference))

@@ -467,6 +467,15 @@ def test_a_task_does_not_double_newer_rows(shop, is_new):
     assert task.is_same()
 
 
+def test_a_person_may_insert_the_rows_of_a_skipped_transaction(shop, caplog):
+    task = shop(*KEYLESS)
+    task.copy()
+    task.write("INSERT INTO t VALUES (2)")
+    task.wait_for_next_second()
+    task.tamper("INSERT INTO t VALUES (2)")
+    task.skipping().logs(caplog, "has the rows of the source")
+
+
 def test_a_reloaded_table_stops_the_task_before_it_applies_anything(shop):
     task = shop(*KEYLESS)
     task.copy()

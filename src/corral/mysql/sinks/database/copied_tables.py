@@ -141,7 +141,7 @@ class CopiedTables:
 
     # Which tables came from the source. A change is stored with the next commit, unless a method says otherwise.
 
-    def reconcile(self, patterns: list[list[str]], start: Start) -> None:
+    def reconcile(self, patterns: list[list[str]], start: Start, *, skips: bool) -> None:
         """At the start of a run: compare with the settings and with the tables that the target has. This commits.
 
         Raises ReplicationError if the settings lead to a table whose rows have missed changes.
@@ -182,7 +182,9 @@ class CopiedTables:
         watch.stamp(self._complete)
         for name in sorted(self._complete) if watch.stops else ():
             mark = watch.mark(name)
-            if mark and not (mark.has_key or mark.differs) and (name in written or mark.difference):
+            # Before a skip, a person may have inserted the rows of that transaction.
+            is_due = mark and (name in written or mark.difference) and (mark.is_suspect or not skips)
+            if mark and is_due and not (mark.has_key or mark.differs):
                 self._refuse_newer_rows(name)
 
     def _refuse_newer_rows(self, name: TableName) -> None:

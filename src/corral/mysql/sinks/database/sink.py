@@ -155,7 +155,7 @@ class DatabaseSink(Sink):
         # Earlier versions have stored neither the notes nor the origin.
         is_heir = notes is not None and notes.read() != _HAS_BEGUN and self.checkpoint.start_at is not None
         start = Start.INHERITED if is_heir and self._start is Start.CONTINUED else self._start
-        self._tables.reconcile(self._settings.patterns, start)
+        self._tables.reconcile(self._settings.patterns, start, skips=self._context.skips)
         self._is_reconciled = True
         if notes is not None and notes.read() != _HAS_BEGUN:
             notes.write(_HAS_BEGUN, now=True)

@@ -7,10 +7,16 @@ program computes. This module uses gevent only if the program has imported it.
 from __future__ import annotations
 
 import _thread
+import atexit
 import contextlib
 import sys
 import threading
+from collections import deque
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
+
+from corral.system import timeouts
+from corral.system.backoff import Backoff
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -25,6 +31,9 @@ get_ident: Final[Callable[[], int]] = _unpatched("get_ident")
 allocate_lock: Final[Callable[[], _thread.LockType]] = _unpatched("allocate_lock")
 allocate_reentrant_lock: Final[Callable[[], threading.RLock]] = _unpatched("RLock")
 _start_new_thread: Final[Callable[[Callable[[], None], tuple[()]], int]] = _unpatched("start_new_thread")
+_LONGEST_PAUSE_S: Final = 0.004
+_ending: Final[deque[int]] = deque(maxlen=64)
+"""The kernel's ids of the last threads that have finished their work under gevent."""
 
 
 def threads_are_greenlets() -> bool:
@@ -59,6 +68,8 @@ class OsThread:
             if (hub := current_hub()) is not None:
                 hub.destroy(destroy_loop=True)
         finally:
+            if sys.platform == "linux":
+                _ending.append(_thread.get_native_id())
             self._running.release()
 
     def join(self, timeout: float | None = None) -> None:
@@ -88,3 +99,19 @@ class OsEvent:
     def wait(self, timeout: float | None = None) -> bool:
         """Wait until the event is set. Returns False after ``timeout`` seconds."""
         return self._unset.acquire(timeout=-1 if timeout is None else timeout)
+
+
+@atexit.register
+def _wait_for_ending_threads() -> None:
+    """Keep the interpreter alive until the threads that have finished their work are gone.
+
+    greenlet cleans up after a thread without the GIL, and can crash if the interpreter ends meanwhile. Python cannot
+    join such a thread before 3.13, but Linux lists it. Handlers run in reverse order, so this follows those of clients.
+    """
+    if not _ending:
+        return
+    # A patched time.sleep would run other greenlets.
+    backoff, never = Backoff.up_to(_LONGEST_PAUSE_S, timeout_s=timeouts.probe_s()), OsEvent()
+    for native_id in _ending.copy():
+        while Path(f"/proc/self/task/{native_id}").exists() and not backoff.expired:
+            never.wait(backoff.next())

@@ -33,6 +33,31 @@ def test_a_program_with_gevent(how: str, tmp_path: Path) -> None:
     assert done.stdout.split()[-1] == "closing_ends_waits"
 
 
+_SLOW_END = """
+import _thread, atexit, time
+sleep, local, ended = time.sleep, _thread._local(), []
+from gevent import monkey
+monkey.patch_all()
+atexit.register(lambda: print(ended))
+from corral.client.os_threads import OsThread
+
+class CleanUp:
+    def __del__(self):
+        sleep(0.2)
+        ended.append(True)
+
+OsThread(lambda: setattr(local, "value", CleanUp()), "slow").join()
+"""
+
+
+@pytest.mark.extra("dev")
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux lists the threads of a process")
+def test_the_interpreter_outlives_the_clean_up_of_a_thread() -> None:
+    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", _SLOW_END]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=250, check=False)
+    assert (done.returncode, done.stdout, done.stderr) == (0, "[True]\n", "")
+
+
 def test_eventlet_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "eventlet.patcher", SimpleNamespace(is_monkey_patched={"thread"}.__contains__))
     with pytest.raises(RuntimeError, match=r"does not work after eventlet\.monkey_patch"):

@@ -26,13 +26,19 @@ async def connect_nowhere(factory, host, port):
     return host, factory()
 
 
-async def dial_name(*addresses):
+async def dial_name(*addresses, peer=None):
     async def resolve(host, port, **options):
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (address, port)) for address in addresses]
 
     with patch.multiple(asyncio.get_running_loop(), getaddrinfo=resolve, create_connection=connect_nowhere):
-        host, _ = await dial(asyncio.Protocol, "name", 1, timeout_s=30)
+        host, _ = await dial(asyncio.Protocol, "name", 1, timeout_s=30, peer=peer)
     return host
+
+
+@pytest.mark.virtual_time
+async def test_a_known_peer_replaces_the_lookup():
+    assert await dial_name(REFUSING, peer=(OPEN, 1)) == OPEN
+    assert await dial_name(REFUSING, peer=("fe80::1", 1, 0, 7)) == "fe80::1%7"
 
 
 @pytest.mark.virtual_time

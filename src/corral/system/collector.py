@@ -9,7 +9,11 @@ from __future__ import annotations
 import asyncio
 import gc
 import sys
-from typing import Final
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 YOUNG_OBJECTS: Final = 5000
 """Allocations between two collections of young objects."""
@@ -23,6 +27,19 @@ _GROWTH_BLOCKS_MIN: Final = 5_000_000
 """About 400 MB. Less growth is not worth the pause of a full collection."""
 _NEVER: Final = 1_000_000
 _OLDEST: Final = 2
+_RARE_YOUNG_OBJECTS: Final = 300_000
+"""More than the messages that a timeline task holds at one time."""
+
+
+@contextmanager
+def collecting_rarely() -> Iterator[None]:
+    """Collect rarely, for work whose pauses do not matter. The usual collections can take a fifth of its CPU."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(_RARE_YOUNG_OBJECTS, 1, 1)
+    try:
+        yield
+    finally:
+        gc.set_threshold(*thresholds)
 
 
 def shorten_pauses(loop: asyncio.AbstractEventLoop | None = None) -> None:

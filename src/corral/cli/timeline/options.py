@@ -77,7 +77,7 @@ def task_options(command: Callable[..., Any]) -> Callable[..., Any]:
     @click.option("--threads", type=click.IntRange(1), help="Threads of a task.  [default: one for each processor]")
     @functools.wraps(command)
     def with_limits(every: float, memory: str, threads: int | None, **arguments: Any) -> None:
-        from corral.timeline.tasks.runner import collecting_rarely
+        from corral.system.collector import collecting_rarely
         from corral.timeline.tasks.task import Limits
 
         with collecting_rarely():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import enum
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -96,9 +97,9 @@ def _entry(resource: ConfigResource, row: DescribeConfigsResourceResult) -> Conf
         changed = ConfigSource.STATIC_BROKER if resource.type is ConfigType.BROKER else own
         source = ConfigSource.DEFAULT if row.is_default else changed
     value = None if row.is_sensitive else row.value
-    inherited = next(
-        (synonym.value for synonym in row.synonyms if synonym.source != own), None if source == own else value
-    )
+    inherited = None if source == own else value
+    if row.synonyms:
+        inherited = next((synonym.value for synonym in row.synonyms if synonym.source != own), inherited)
     return ConfigEntry(value, source, source == own, row.read_only, inherited, row.config_type, row.documentation or "")
 
 
@@ -110,8 +111,12 @@ async def describe_configs(
     with_details: bool = False,
     retry_s: float | None = None,
     asked: int = ANY_BROKER,
+    per_request: int | None = None,
 ) -> Results[ConfigResource, dict[str, ConfigEntry]]:
-    """Some configs of resources, or all, sorted by name. Those that all brokers know come from the broker ``asked``."""
+    """Some configs of resources, or all, sorted by name. Those that all brokers know come from the broker ``asked``.
+
+    ``per_request`` limits the resources in a request. The requests are pipelined.
+    """
 
     async def route(batch: list[ConfigResource]) -> dict[ConfigResource, int]:
         return {resource: asked if resource.broker_id is None else resource.broker_id for resource in batch}
@@ -135,15 +140,22 @@ async def describe_configs(
             outcomes[resource] = outcome(entries, result.error_code, result.error_message)
         return outcomes
 
-    return await scatter(client, resources, route, send, retry_s=retry_s)
+    async def send_pipelined(
+        connection: BrokerConnection, batch: list[ConfigResource]
+    ) -> dict[ConfigResource, dict[str, ConfigEntry] | ClientError]:
+        size = per_request or len(batch)
+        parts = await asyncio.gather(*(send(connection, batch[at : at + size]) for at in range(0, len(batch), size)))
+        return {resource: found for part in parts for resource, found in part.items()}
+
+    return await scatter(client, resources, route, send_pipelined if per_request else send, retry_s=retry_s)
 
 
 async def describe_topic_configs(
-    client: KafkaClient, names: Iterable[str], keys: Sequence[str] | None = None
+    client: KafkaClient, names: Iterable[str], keys: Sequence[str] | None = None, *, per_request: int | None = None
 ) -> Results[str, dict[str, ConfigEntry]]:
     """As :func:`describe_configs`, by topic name."""
     resources = [ConfigResource(ConfigType.TOPIC, name) for name in names]
-    values, errors = (await describe_configs(client, resources, keys)).split()
+    values, errors = (await describe_configs(client, resources, keys, per_request=per_request)).split()
     return Results({resource.name: errors.get(resource) or values[resource] for resource in resources})
 
 

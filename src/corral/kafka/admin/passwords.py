@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
     from corral.kafka.admin.results import Results
     from corral.kafka.client.client import KafkaClient
-    from corral.kafka.client.connection import BrokerConnection
+    from corral.kafka.client.connection import BrokerConnection, KnownBroker
     from corral.system.net.address import Address
 
 _ALGORITHMS: Final = {"sha256": hashes.SHA256(), "sha512": hashes.SHA512()}
@@ -88,29 +88,31 @@ async def verify_passwords(
 ) -> dict[str, bool]:
     """Whether each user can log in at a listener. ``anonymous`` is a client without SASL. Raises ClientError."""
     waiting, accepted = iter(passwords), {}
-    previous: BrokerConnection | None = None
+    known: KnownBroker | None = None
 
     async def log_in(user: str) -> bool:
-        nonlocal previous
+        nonlocal known
         exchange = ScramClient(mechanism, user, passwords[user], secrets.token_hex(20), salter=_salt_password)
-        connection = await anonymous.open(address, like=previous)
+        connection = None
         try:
+            connection = await anonymous.open(address, known=known)
+            known = connection.known_broker()
             check(await _choose(connection, mechanism))
             first = await _step(connection, exchange.answer(b""))
             # The hash takes milliseconds, and does not hold the GIL.
             last = None if first is None else await _step(connection, await asyncio.to_thread(exchange.answer, first))
             if last is not None:
                 exchange.answer(last)
-            previous = connection
             return exchange.is_done
         except ClientError:
-            # Another version of Kafka may run there now.
-            previous = None
+            # The broker may come back with another IP address, or another version of Kafka.
+            known = None
             raise
         except AuthenticationError as error:
             raise ClientError(f"cannot verify the password of {user} at {address}: {error}") from None
         finally:
-            connection.close()
+            if connection is not None:
+                connection.close()
 
     async def work() -> None:
         for user in waiting:

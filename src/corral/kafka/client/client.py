@@ -25,6 +25,7 @@ from corral.system.net.address import Address, parse_bootstrap_servers
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 
+    from corral.kafka.client.connection import KnownBroker
     from corral.kafka.client.properties import ClientProperties
     from corral.kafka.protocol.messages.cluster import MetadataResponseTopic
     from corral.kafka.protocol.partitions import TopicPartition
@@ -145,16 +146,16 @@ class KafkaClient:
 
     # Connections.
 
-    async def open(self, address: Address, *, like: BrokerConnection | None = None) -> BrokerConnection:
+    async def open(self, address: Address, *, known: KnownBroker | None = None) -> BrokerConnection:
         """A new connection, which the caller closes. Slow requests need one: a broker responds in order.
 
-        ``like`` is an earlier connection to the same broker, whose versions are used without a request.
+        ``known`` comes from an earlier connection to the same address.
         """
         authenticator, tls = self.properties.authenticator, self.properties.tls
         try:
             async with asyncio.timeout(min(timeouts.connect_s(), self.timeout_s)):
                 connection = await BrokerConnection.open(
-                    *address, self.client_id, timeout_s=self.timeout_s, login=authenticator, tls=tls, like=like
+                    *address, self.client_id, timeout_s=self.timeout_s, login=authenticator, tls=tls, known=known
                 )
         except AuthenticationFailedError as error:
             raise RefusedError(str(error)) from error

@@ -96,6 +96,14 @@ class AuthenticationFailedError(ConnectionError):
     """The broker refuses the credentials, or has not proved that it knows the password."""
 
 
+class KnownBroker(NamedTuple):
+    """What a connection has learnt about its broker. It saves the next one a name lookup and a request."""
+
+    peer: tuple[Any, ...] | None
+    """The socket address."""
+    versions: Mapping[int, int]
+
+
 @shared_with_c("IN_FLIGHT")
 class _InFlight(NamedTuple):
     """A request that waits for its response."""
@@ -173,12 +181,12 @@ class BrokerConnection(asyncio.BufferedProtocol):
         login: Authenticator | None = None,
         tls: Contexts | None = None,
         threads: DataThreads | None = None,
-        like: BrokerConnection | None = None,
+        known: KnownBroker | None = None,
     ) -> Self:
         """Connect, negotiate versions (KIP-35), and authenticate. Raises OSError.
 
         A broker that does not respond for ``timeout_s`` loses the connection. ``threads`` receive large responses.
-        ``like`` is an earlier connection to the same broker, whose versions are used without a request.
+        ``known`` comes from an earlier connection to the same host and port.
         """
         context, address = None if tls is None else tls.current(), Address(host, port)
         transport, connection = await dial(
@@ -187,14 +195,15 @@ class BrokerConnection(asyncio.BufferedProtocol):
             timeout_s=timeout_s,
             tls=context,
             secure=None if threads is None else connect_secured,
+            peer=None if known is None else known.peer,
         )
         if threads is not None and not connection.is_lost:
             connection._threads, connection._stream = threads.native, threads.stream_of(transport)
         try:
-            if like is None:
+            if known is None:
                 await connection._negotiate()
             else:
-                connection._versions = like._versions.copy()
+                connection._versions = dict(known.versions)
             if login is not None:
                 try:
                     await connection._authenticate(login)
@@ -269,9 +278,16 @@ class BrokerConnection(asyncio.BufferedProtocol):
         """The version in which requests of a type are sent; -1 if the broker does not know them."""
         return self._versions.get(request.API_KEY, -1)
 
+    def known_broker(self) -> KnownBroker:
+        """What a further connection to this broker can reuse."""
+        return KnownBroker(None if self.is_lost else self._transport.get_extra_info("peername"), self._versions)
+
     def limit_versions(self, max_versions: Mapping[int, int]) -> None:
         """Send at most these versions, by API key."""
-        self._versions = {key: min(known, max_versions.get(key, known)) for key, known in self._versions.items()}
+        versions = self._versions
+        self._versions = versions | {
+            key: min(versions[key], max_versions[key]) for key in max_versions.keys() & versions
+        }
 
     async def request(self, request: Message, response_type: type[R]) -> R:
         """Send a request and wait for the response. Raises DisconnectedError, UnsupportedError."""

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     import random
     from collections.abc import Callable, Sequence
 
-    from corral.kafka.client.connection import BrokerConnection
+    from corral.kafka.client.connection import BrokerConnection, KnownBroker
     from corral.kafka.protocol.messages.cluster import MetadataResponseTopic
 
 RETRY_S: Final = 0.1
@@ -62,7 +62,7 @@ class Routes(KafkaClient):
         self.partitions = range(0)
         """The most that the topic was seen to have."""
 
-    async def open(self, address: Address, *, like: BrokerConnection | None = None) -> ClientConnection:
+    async def open(self, address: Address, *, known: KnownBroker | None = None) -> ClientConnection:
         """See the base class."""
         try:
             connection = await ClientConnection.open(*address, self.client_id, timeout_s=self.timeout_s)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from contextlib import suppress
-from typing import TYPE_CHECKING, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar, cast
 
 if TYPE_CHECKING:
     import ssl
@@ -23,23 +23,20 @@ async def dial(
     timeout_s: float,
     tls: ssl.SSLContext | None = None,
     secure: Secure[P] | None = None,
+    peer: tuple[Any, ...] | None = None,
 ) -> tuple[asyncio.Transport, P]:
     """Connect to the first address of ``host`` that answers. Raises OSError, of which TimeoutError is one.
 
     With ``tls`` the connection is secured. If the context checks names, the certificate must have the name ``host``.
-    ``secure`` then replaces :func:`connect`.
+    ``secure`` then replaces :func:`connect`. ``peer`` is the socket address of an earlier connection to the host, which
+    is used without a lookup.
 
     Each address gets an equal share of the time that is left: one whose network drops packets cannot use up all of it.
     ConnectionRefusedError means that the program does not run: at least one address refused, and none was silent.
     """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout_s
-    try:
-        async with asyncio.timeout_at(deadline):
-            found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    except UnicodeError as error:
-        raise socket.gaierror(socket.EAI_NONAME, f"{host!r} cannot be the name of a host") from error
-    addresses = list(dict.fromkeys(address for *_, address in found))
+    addresses = [peer] if peer else await _look_up(host, port, deadline)
     errors: list[OSError] = []
     for tried, (ip, _, *scope) in enumerate(addresses):
         # A link-local IPv6 address is complete only with its interface, which comes apart from it.
@@ -57,6 +54,15 @@ async def dial(
             if isinstance(failure, kind):
                 raise failure
     raise socket.gaierror(socket.EAI_NONAME, f"{host} has no address")
+
+
+async def _look_up(host: str, port: int, deadline: float) -> list[tuple[Any, ...]]:
+    try:
+        async with asyncio.timeout_at(deadline):
+            found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    except UnicodeError as error:
+        raise socket.gaierror(socket.EAI_NONAME, f"{host!r} cannot be the name of a host") from error
+    return list(dict.fromkeys(address for *_, address in found))
 
 
 async def connect(

@@ -2,30 +2,15 @@
 
 from __future__ import annotations
 
-import gc
 import threading
-from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Sequence
 
     from corral.timeline.tasks.task import Task
 
 _TICK_S: Final = 1.0
-_YOUNG_OBJECTS: Final = 300_000
-"""More than the messages that a task holds at one time."""
-
-
-@contextmanager
-def collecting_rarely() -> Iterator[None]:
-    """Keep Python's cycle collector from examining each message several times, which takes a fifth of a task's CPU."""
-    thresholds = gc.get_threshold()
-    gc.set_threshold(_YOUNG_OBJECTS, 1, 1)
-    try:
-        yield
-    finally:
-        gc.set_threshold(*thresholds)
 
 
 def run_tasks(

@@ -109,6 +109,47 @@ def test_acls_are_taken_back_if_the_broker_refuses_one(tmp_path):
         assert not broker.topics()
 
 
+@pytest.mark.slow
+def test_acls_that_close_an_open_topic_to_the_caller(tmp_path):
+    authorizer = {"authorizer_class_name": SECURED["authorizer_class_name"], "super_users": "User:root"}
+    with Broker(**authorizer, allow_everyone_if_no_acl_found="true") as broker:
+        admin = Commands(broker.address, tmp_path)
+        broker.create_topic("a")
+        reader = user("u", acl("topic", "a", "Read"), login=None)
+        for changed in (topic("a", partitions=2), topic("a", config={"segment.ms": 9999999})):
+            output = admin.apply(changed, topic("new"), reader, status=1)
+            assert f"Error: {admin.line_of('name: a')}topic a: with the new ACLs, this user cannot change it" in output
+            assert output.endswith("nothing was changed\n")
+            wait_until(lambda: not admin.rows("acl list"))
+            assert list(broker.topics()) == ["a"]
+
+        assert f"verified: {admin.line_of('name: a')}topic a: cannot read it" in admin.apply(topic("a"), reader)
+        output = admin.apply(user("u", acl("cluster", "", "Describe"), login=None), flags="--dry-run")
+        assert "Warning: if the brokers have allow.everyone.if.no.acl.found=true" in output
+
+
+def test_rights_that_are_lost_after_the_changes_are_named(broker, admin, monkeypatch):
+    def carry_out_and_lose_access(*arguments):
+        carry_out(*arguments)
+        broker.fail_next("DescribeClientQuotas", error="CLUSTER_AUTHORIZATION_FAILED")
+
+    carry_out = apply._carry_out
+    monkeypatch.setattr(apply, "_carry_out", carry_out_and_lose_access)
+    output = admin.apply(user("hidden", login=None, requestPercentage=5))
+    assert "but not all can be verified: cannot read the quotas" in output
+
+
+def test_what_is_kept_from_pruning(broker, admin):
+    for name in ("test-1", "tmp-1", "shop.positions", "schemahistory.shop", "old"):
+        broker.create_topic(name)
+    admin.apply(user("test-2", login="tls", requestPercentage=5), user("old", login="tls", requestPercentage=5))
+    flags = "--prune topics,users --keep 'test-*, tmp-*' --dry-run --json"
+    rows = _json(admin.apply(topic("new"), user("new", login=None), flags=flags))
+    removed = {row["name"] for row in rows if row["action"] == "remove"}
+    assert removed >= {"old", "CN=old"}
+    assert not removed & {"test-1", "tmp-1", "shop.positions", "schemahistory.shop", "CN=test-2"}
+
+
 def test_acls_need_an_authorizer(broker, admin):
     output = admin.apply(topic("a"), user("u", acl("topic", "a", "Read"), login="tls"), status=1)
     assert f"{admin.line_of('- resource')}user CN=u: the cluster has no authorizer" in output

@@ -65,6 +65,22 @@ def test_encodings_and_line_ends(read, encoding):
     assert (declared.topics["t"].sources["partitions"].line, list(declared.users)) == (6, ["u"])
 
 
+@pytest.mark.parametrize("indent", [None, 2, "\t"])
+def test_json_objects_as_jq_prints_them(read, indent):
+    password = "\N{KEY}\\ud83d\\udd11\\\N{KEY}"
+    objects = [json.dumps(each, indent=indent) for each in (user("u"), secret("u", password), topic("t"))]
+    lines = "\n".join(["", *objects, ""]).splitlines()
+    declared = read("\r\n".join(lines))
+    assert declared.passwords == {"u": password}
+    assert '"name": "t"' in lines[declared.topics["t"].source.line - 1]
+
+
+@pytest.mark.parametrize(("line", "hint"), [("\tpartitions: 1", "a tab"), ("a:\xa0b\nc: d", "a no-break space")])
+def test_an_invisible_cause_of_an_error_is_named(read, line, hint):
+    with pytest.raises(DeclarationError, match=f"has {hint}$"):
+        read(TOPIC + line)
+
+
 def test_anchors_and_merge_keys(read):
     text = f"{TOPIC}  config:\n    <<: [&first {{a: &one 1, b: 2}}, {{b: 3, c: 4}}, *first]\n    c: *one\n"
     assert read(text).topics["t"].settings == {"a": "1", "b": "2", "c": "1"}

@@ -22,6 +22,7 @@ from corral.ops.declarations.model import DeclarationError
 from corral.ops.declarations.plan import PRUNABLE, Policy, some_names
 from corral.ops.declarations.planner import make_plan, validate, wait_for_effect
 from corral.ops.reporter import counted
+from corral.system.collector import collecting_rarely
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
     from corral.ops.declarations.execution import Step
     from corral.ops.declarations.model import Declarations
     from corral.ops.declarations.plan import Change, Plan
+    from corral.ops.declarations.planner import Effect
 
 _DRIFT: Final = 1
 _UNCHANGED: Final = "nothing was changed"
@@ -82,6 +84,7 @@ def _failure_is_not_drift(command: Callable[..., None]) -> Callable[..., None]:
 @json_option
 @_failure_is_not_drift
 @cluster_options
+@collecting_rarely()
 def apply(
     cluster: Cluster,
     files: tuple[str, ...],
@@ -123,11 +126,18 @@ def apply(
         if not yes:
             _confirm(cluster, declared, policy, plan)
         _carry_out(cluster, declared, plan, throttle)
-        if plan.changes and (left := cluster.run(wait_for_effect, declared, policy, plan, _progress)):
-            for change in left:
-                print_error(f"Error: the brokers have accepted this, but do not show it: {_describe(change)}")
-            raise click.exceptions.Exit(INCOMPLETE)
+        if plan.changes:
+            _report_effect(cluster.run(wait_for_effect, declared, policy, plan, _progress))
     click.echo(_summary(plan, "would be " if dry_run else ""), err=as_json)
+
+
+def _report_effect(effect: Effect) -> None:
+    for problem in effect.unreadable:
+        print_error(f"Note: the brokers have accepted all changes, but not all can be verified: {printable(problem)}")
+    for change in effect.missing:
+        print_error(f"Error: the brokers have accepted this, but do not show it: {_describe(change)}")
+    if effect.missing:
+        raise click.exceptions.Exit(INCOMPLETE)
 
 
 def _summary(plan: Plan, tense: str) -> str:

@@ -69,7 +69,7 @@ class Access:
     """What is known about the users that the caller and the brokers depend on.
 
     No request tells as which user the brokers log in. That user is a super user or has ClusterAction, unless the
-    cluster is open to all. Apache's brokers do not show their super users either.
+    cluster is open to all. Neither Apache's nor Corral's brokers show their super users.
     """
 
     def __init__(
@@ -81,6 +81,8 @@ class Access:
         listed = (name.strip() for broker in brokers for name in (broker.get("super.users") or "").split(";"))
         self._super_users = {name.removeprefix(USER_PREFIX) for name in listed if name}
         self._may_be_open = not brokers or any((each.get(_OPEN, "false") or "").lower() != "false" for each in brokers)
+        # Apache's brokers list these keys, without a value, if they are set. Corral's never list them.
+        self._hides_authorizer = any(each.keys().isdisjoint((_OPEN, "super.users")) for each in brokers)
         self._brokers_use_scram = not brokers or any(
             broker.get(key) in HASHES for broker in brokers for key in _MECHANISM_KEYS
         )
@@ -110,6 +112,12 @@ class Access:
         if self.caller is None and self._before.names(user, Operation.ALTER):
             return "this command may log in as it"
         return "the brokers may log in as it" if has_password and self.may_be_broker(user) else None
+
+    def first_acl_warning(self) -> str | None:
+        """A warning about new ACLs for the cluster, if they are the first and nothing shows whether it is open."""
+        if self._hides_authorizer and not self._before.acls:
+            return f"if the brokers have {_OPEN}=true, this locks out other brokers and admins but super users"
+        return None
 
     def check_acls(self, added: Iterable[AclBinding], removed: Iterable[AclBinding]) -> tuple[list[str], str | None]:
         """The reasons to refuse changes of ACLs, and a reason to ask for confirmation."""

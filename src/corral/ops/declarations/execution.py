@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.kafka.admin.acls import create_acls, delete_acls
@@ -63,6 +64,14 @@ def steps(plan: Plan, declared: Declarations) -> list[Step | Reassignment]:
         user = declared.users[binding.entry.principal.removeprefix(USER_PREFIX)]
         return user.problem(str(as_rules([binding])[0]), user.acls[binding])
 
+    def verification(operation: Callable[..., Any], items: Mapping[Any, Any]) -> Step:
+        def describe(key: ConfigResource | str) -> str:
+            topic = declared.topics[key if isinstance(key, str) else key.name]
+            return topic.problem("with the new ACLs, this user cannot change it")
+
+        validate, doubtful = partial(operation, validate_only=True), items if plan.added_acls else {}
+        return Step("Verifying the access to topics", validate, doubtful, describe, can_undo=True)
+
     def reassignments(counts: Mapping[str, int]) -> Iterator[Reassignment]:
         return (Reassignment(names, count) for count, names in by_count(counts).items())
 
@@ -72,6 +81,9 @@ def steps(plan: Plan, declared: Declarations) -> list[Step | Reassignment]:
         # Brokers cannot validate ACLs. So they come first, while a refusal can still leave the cluster as it was.
         Step("Adding ACLs that deny", create_acls, acls(plan.added_acls, Permission.DENY), with_source, can_undo=True),
         Step("Adding ACLs", create_acls, acls(plan.added_acls, Permission.ALLOW), with_source, can_undo=True),
+        # An ACL can lock the caller out: one that denies, or the first one for a topic that was open to all.
+        verification(alter_configs, settings),
+        verification(create_partitions, plan.partitions),
         Step("Creating topics", create_topics, plan.new_topics),
         Step("Changing quotas", alter_quotas, quotas, lambda entity: entity[0][1]),
         Step("Setting passwords", _set_passwords, plan.passwords | plan.unverified_passwords),

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
+from dataclasses import dataclass
 from decimal import Decimal
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from corral.ops.declarations.model import Source
 from corral.ops.declarations.yaml_nodes import Node
@@ -41,7 +42,8 @@ def parse_decimal(text: str) -> Decimal | None:
     return Decimal(text) if _DECIMAL.fullmatch(text) else None
 
 
-class Field(NamedTuple):
+@dataclass(slots=True)
+class Field:
     """A node with its name for messages. A field that is absent or null is false. Methods raise FieldError."""
 
     node: Node
@@ -63,9 +65,11 @@ class Field(NamedTuple):
         return self.error(f"must be {kind}" if self else "is missing")
 
     def _members(self) -> dict[str, Node]:
-        if not isinstance(self.node.value, dict | None):
+        if isinstance(members := self.node.value, dict):
+            return members
+        if members is not None:
             raise self._expected("a mapping")
-        return self.node.value or {}
+        return {}
 
     def get(self, key: str) -> Field:
         """A member of a mapping."""
@@ -91,13 +95,13 @@ class Field(NamedTuple):
 
     def text(self, default: str | None = None) -> str:
         """A scalar as it is written. Without a default, it must be there and not be empty."""
-        if not self and default is not None:
+        if (text := self.node.value) is None and default is not None:
             return default
-        if not isinstance(self.node.value, str):
+        if not isinstance(text, str):
             raise self._expected("text")
-        if not self.node.value and default is None:
+        if not text and default is None:
             raise self.error("is empty")
-        return self.node.value
+        return text
 
     def word(self, words: Collection[str], default: str | None = None) -> str:
         """One of some words."""

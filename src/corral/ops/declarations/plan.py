@@ -27,8 +27,9 @@ class Policy(NamedTuple):
     keeps_passwords: bool = False
 
     def keeps(self, name: str) -> bool:
-        """Whether a name matches one of the patterns."""
-        return any(fnmatchcase(name, pattern) for pattern in self.kept)
+        """Whether a name matches a pattern. A comma may separate patterns, or be part of a TLS user's name."""
+        patterns = (pattern for text in self.kept for pattern in (text, *map(str.strip, text.split(","))))
+        return any(fnmatchcase(name, pattern) for pattern in patterns)
 
 
 class Action(enum.Enum):

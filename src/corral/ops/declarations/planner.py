@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import AbstractContextManager, nullcontext
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.kafka.admin import rebalancing
 from corral.kafka.admin.configs import ConfigResource, ConfigType, alter_configs
@@ -18,7 +18,15 @@ from corral.ops.declarations.access import Access, caller_name
 from corral.ops.declarations.logins import compare_passwords
 from corral.ops.declarations.model import MECHANISM
 from corral.ops.declarations.plan import Plan, some_names
-from corral.ops.declarations.state import UsersState, has_hidden_topics, read_brokers, read_topics, read_users, user_of
+from corral.ops.declarations.state import (
+    UsersState,
+    has_hidden_topics,
+    read_brokers,
+    read_mechanisms,
+    read_rights,
+    read_topics,
+    user_of,
+)
 from corral.ops.declarations.topic_plan import plan_topics
 from corral.ops.declarations.user_plan import UserPlanner
 from corral.system import timeouts
@@ -30,6 +38,7 @@ if TYPE_CHECKING:
     from corral.kafka.client.errors import ClientError
     from corral.ops.declarations.model import Declarations, Topic
     from corral.ops.declarations.plan import Change, Policy
+    from corral.ops.declarations.state import TopicsState
 
     Progress = Callable[[str, int], AbstractContextManager[Callable[[int], None]]]
     """Takes what is being done and a number of items. The block gets a function that counts finished items."""
@@ -38,6 +47,15 @@ _FIELDS: Final[Mapping[int, str]] = {
     ErrorCode.INVALID_PARTITIONS: "partitions",
     ErrorCode.INVALID_REPLICATION_FACTOR: "replicas",
 }
+
+
+class Effect(NamedTuple):
+    """What a cluster shows after a plan was carried out."""
+
+    missing: list[Change]
+    """The changes that it still lacks at the deadline."""
+    unreadable: list[str]
+    """What can no longer be compared, mostly because new ACLs hide it from the caller."""
 
 
 def no_progress(_doing: str, _total: int) -> AbstractContextManager[Callable[[int], None]]:
@@ -54,14 +72,19 @@ async def make_plan(
 ) -> Plan:
     """Read the cluster, and plan. It changes nothing. ``verified`` users are known to have their declared password."""
     plan, brokers = Plan(), await read_brokers(client)
-    users = await read_users(client) if declared.users or "users" in policy.prunes else UsersState()
-    stored = {name for name, mechanisms in (users.mechanisms or {}).items() if MECHANISM in mechanisms}
+    needs_users = declared.users or "users" in policy.prunes
+    mechanisms = await read_mechanisms(client) if needs_users else None
+    stored = {name for name, own in (mechanisms or {}).items() if MECHANISM in own}
     passwords, known = {} if policy.keeps_passwords else declared.passwords, set(verified)
     doubtful = {name: text for name, text in passwords.items() if name in stored and name not in known}
+
+    async def read_rest() -> tuple[UsersState, TopicsState]:
+        users = await read_rights(client, mechanisms) if needs_users else UsersState()
+        return users, await read_topics(client, declared.topics)
+
     with progress("Comparing passwords", len(doubtful)) as advance:
-        logins, topics = await asyncio.gather(
-            compare_passwords(client, doubtful, brokers[0] if brokers else {}, advance),
-            read_topics(client, declared.topics),
+        logins, (users, topics) = await asyncio.gather(
+            compare_passwords(client, doubtful, brokers[0] if brokers else {}, advance), read_rest()
         )
     logins |= dict.fromkeys(known, True)
     plan_topics(plan, declared, topics, brokers, policy)
@@ -139,14 +162,19 @@ async def _missing_rights(client: KafkaClient, plan: Plan) -> list[str]:
 
 async def wait_for_effect(
     client: KafkaClient, declared: Declarations, policy: Policy, made: Plan, progress: Progress = no_progress
-) -> list[Change]:
-    """Wait until the cluster shows the changes of a plan. Returns those that it still lacks at the deadline."""
+) -> Effect:
+    """Wait until the cluster shows the changes of a plan."""
     verified = declared.passwords.keys() - made.passwords.keys()
     planned = {(change.kind, change.name) for change in made.changes}
     backoff = client.backoff(timeouts.change_s())
     while True:
-        plan = await make_plan(client, declared, policy, progress, verified)
+        try:
+            plan = await make_plan(client, declared, policy, progress, verified)
+        except BrokerError as error:
+            if error.code != ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+                raise
+            return Effect([], [str(error)])
         left = [change for change in plan.changes if (change.kind, change.name) in planned]
         if not left or backoff.expired:
-            return left
+            return Effect(left, plan.errors)
         await asyncio.sleep(backoff.next())

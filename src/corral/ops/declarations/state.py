@@ -32,6 +32,10 @@ T = TypeVar("T")
 
 BrokerSettings = dict[str, str | None]
 """The effective settings of a broker. A value is None if it is not set, or not shown."""
+Mechanisms = dict[str, dict[str, int]]
+"""The iterations of each user's SCRAM credentials, by mechanism."""
+_TOPICS_PER_REQUEST: Final = 4
+"""A response of this size is decoded in C, and stalls neither the broker's clients nor the logins of this command."""
 _NO_FEATURE: Final = (ErrorCode.SECURITY_DISABLED, ErrorCode.UNSUPPORTED_VERSION)
 
 
@@ -51,7 +55,7 @@ class TopicsState:
 class UsersState:
     """Each part is None if the cluster lacks the feature."""
 
-    mechanisms: dict[str, dict[str, int]] | None = None
+    mechanisms: Mechanisms | None = None
     acls: list[AclBinding] | None = None
     quotas: dict[QuotaEntity, dict[str, float]] | None = None
 
@@ -88,7 +92,7 @@ async def read_topics(client: KafkaClient, names: Collection[str] | None) -> Top
         state.cluster = state.cluster._replace(topics=listed)
         state.errors |= {name: e for name, e in errors.items() if e.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}
     present = [name for name in (listed if names is None else names) if name in listed]
-    state.settings, errors = (await describe_topic_configs(client, present)).split()
+    state.settings, errors = (await describe_topic_configs(client, present, per_request=_TOPICS_PER_REQUEST)).split()
     state.errors |= errors
     try:
         moving = await list_reassignments(client) if present else {}
@@ -128,9 +132,19 @@ async def read_brokers(client: KafkaClient) -> list[BrokerSettings]:
 
 async def read_users(client: KafkaClient) -> UsersState:
     """Read all SCRAM users, ACLs and quotas."""
+    return await read_rights(client, await read_mechanisms(client))
+
+
+async def read_mechanisms(client: KafkaClient) -> Mechanisms | None:
+    """Read all SCRAM users. None if the brokers cannot list them."""
     users = await _if_supported(describe_users(client), "the users")
+    return None if users is None else users.complete("cannot read the user {}")
+
+
+async def read_rights(client: KafkaClient, mechanisms: Mechanisms | None) -> UsersState:
+    """Read all ACLs and quotas, and return them together with the SCRAM users."""
     return UsersState(
-        None if users is None else users.complete("cannot read the user {}"),
+        mechanisms,
         await _if_supported(describe_acls(client, Filter()), "the ACLs"),
         await _if_supported(describe_quotas(client), "the quotas"),
     )

@@ -24,11 +24,12 @@ if TYPE_CHECKING:
 _OF_BROKERS: Final = ("__consumer_offsets", "__transaction_state", "__share_group_state", "__remote_log_metadata")
 """A key's partition in these topics follows from their number of partitions, and brokers create them when needed."""
 _INTERNAL: Final = re.compile(
-    r"^_|^strimzi\.cruisecontrol\.|(^|\.)heartbeats$|\.internal$"
+    r"^_|^strimzi\.cruisecontrol\.|(^|\.)heartbeats$|\.internal$|\.positions$|schema-?history|dbhistory"
     r"|-(changelog|repartition|subscription-(registration|response)-topic)$"
     r"|(connect|mirrormaker).*[-_.](configs?|offsets?|status(es)?)$"
 )
-"""The usual names of the topics that brokers, registries, Cruise Control, MirrorMaker, Streams and Connect create."""
+"""The usual names of the topics in which brokers, registries, Cruise Control, MirrorMaker, Streams, Connect, Debezium
+and Corral's replicator keep their state."""
 _MIN_ISR: Final = "min.insync.replicas"
 
 

@@ -200,7 +200,7 @@ class UserPlanner:
         needed: dict[str, list[str]] = {}
         count = len(plan.lines)
         for name in self._state.names():
-            if name in names or self._policy.keeps(name):
+            if name in names or self._policy.keeps(name) or self._policy.keeps(name.removeprefix(TLS_PREFIX)):
                 continue
             if reason := self._access.why_needed(name, has_password=name in self._mechanisms):
                 needed.setdefault(reason, []).append(name)
@@ -226,9 +226,8 @@ class UserPlanner:
         users = self._declared.users
         source = users.get(self._access.caller or "", users[plan.lines[self._cluster_lines[0]].name]).source
         plan.refusals += [f"{source}: {text}" for text in refusals]
-        if risk:
-            last = self._cluster_lines[-1]
-            plan.lines[last] = plan.lines[last]._replace(risk=risk)
+        last, warning = self._cluster_lines[-1], None if risk else self._access.first_acl_warning()
+        plan.lines[last] = plan.lines[last]._replace(risk=risk, warning=warning)
 
 
 def _shown(quota: float | None) -> str:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 import yaml
 
@@ -29,9 +29,14 @@ _TAGS: Final = frozenset(
 _MERGE: Final = "<<"
 _BYTE_ORDER_MARKS: Final = re.compile("(?m)^\ufeff")
 """Files that were concatenated have one at the start of each part."""
+_NOT_SPACE: Final = re.compile(r"[^ \t\r\n]")
+_ESCAPES: Final = re.compile(r"\\\\|\\u(?i:d[89ab]..)\\u(?i:d[c-f]..)")
+"""An escaped backslash, or a surrogate pair."""
+_INVISIBLE: Final = {"\t": "a tab", "\xa0": "a no-break space"}
 
 
-class Node(NamedTuple):
+@dataclass(slots=True)
+class Node:
     """A value of a document. The line of a mapping's value is that of its key."""
 
     value: str | list[Node] | dict[str, Node] | None
@@ -59,13 +64,14 @@ class _Collection:
 def parse_documents(content: bytes, file: str) -> list[Node]:
     """Parse the documents of a file in UTF-8, UTF-16 or UTF-32. Raises DeclarationError."""
     try:
-        text = _decode(content)
+        text = _json_as_yaml(_decode(content))
         try:
-            return list(_compose(yaml.parse(text, _LOADER)))
+            return list(_compose(iter(_LOADER(text).get_event, None)))
         except yaml.MarkedYAMLError as error:
             marks = [mark.line + 1 for mark in (error.problem_mark, error.context_mark) if mark is not None] or [1]
             start = f" (in what begins in line {marks[-1]})" if marks[-1] != marks[0] else ""
-            raise _InvalidError(marks[0], f"this is not valid YAML: {error.problem}{start}") from None
+            hint = _hint_at_invisible(text, marks)
+            raise _InvalidError(marks[0], f"this is not valid YAML: {error.problem}{start}{hint}") from None
         except yaml.YAMLError:
             control = yaml.reader.Reader.NON_PRINTABLE.search(text)
             line = text.count("\n", 0, control.start() if control else 0) + 1
@@ -82,6 +88,38 @@ def _decode(content: bytes) -> str:
     except UnicodeDecodeError as error:
         line = content.count(b"\n", 0, error.start) + 1
         raise _InvalidError(line, "this line has an unknown encoding; save the file as UTF-8") from None
+
+
+def _json_as_yaml(text: str) -> str:
+    """Rewrite the JSON that kubectl reads and YAML does not: several objects, as jq prints them, and surrogate pairs.
+
+    The lines stay. Text that is not JSON is returned as it is.
+    """
+    start = _skip_space(text, 0)
+    decoder, parts = json.JSONDecoder(), [text[:start]]
+    while start < len(text):
+        if text[start] != "{":
+            return text
+        try:
+            end = _skip_space(text, decoder.raw_decode(text, start)[1])
+        except (ValueError, RecursionError):
+            return text
+        parts.append(f"--- {text[start:end]}" if text[start - 1 : start] == "\n" else text[start:end])
+        start = end
+    return _ESCAPES.sub(lambda found: found[0] if found[0] == "\\\\" else json.loads(f'"{found[0]}"'), "".join(parts))
+
+
+def _skip_space(text: str, start: int) -> int:
+    return len(text) if (found := _NOT_SPACE.search(text, start)) is None else found.start()
+
+
+def _hint_at_invisible(text: str, numbers: list[int]) -> str:
+    lines = dict(enumerate(text.split("\n"), 1))
+    for number in numbers:
+        for character, name in _INVISIBLE.items():
+            if character in lines.get(number, ""):
+                return f"; line {number} has {name}"
+    return ""
 
 
 def _compose(events: Iterator[Any]) -> Iterator[Node]:

@@ -19,6 +19,10 @@ _SECRET_NAME: Final = re.compile(
 _SCHEME: Final = r"[A-Za-z][A-Za-z0-9+.-]{0,30}://"
 _URL: Final = re.compile(_SCHEME + r"\S+|(?<=url: )/\S+")
 """The second form is how urllib3 names a request in its errors."""
+_LISTED_URL: Final = re.compile(
+    rf"({_SCHEME}(?:(?:(?!://).)*@)?(?:[\w.-]+|\[[0-9a-fA-F:]+\])(?::\d+)?(?:/[\w./-]*)?)(\s*,\s*)(?={_SCHEME})"
+)
+"""A URL that is complete without the one that follows it, and their separator."""
 _QUERY_VALUE: Final = re.compile(r"(^|&)([^&=]*=)?[^&]+")
 _JAAS_OPTION: Final = re.compile(r"""(?<![\w.-])([\w.-]+)(\s*=\s*)("(?:\\.|[^"\\])*"?|'(?:\\.|[^'\\])*'?|[^\s;]+)""")
 _NAMED_VALUES: Final = (
@@ -85,13 +89,21 @@ def redact_url(url: str, *, secret_path: bool = False) -> str:
     """A URL without its user info, query values and fragment. The password may contain ``/``, ``@``, ``?`` or ``#``.
 
     Args:
-        url: the URL, which may be malformed.
+        url: the URL, which may be malformed, or several with commas between them.
         secret_path: hide the path too. The path of a webhook is often its only credential.
     """
+    shown, start = [], 0
+    while not secret_path and (listed := _LISTED_URL.match(url, start)):
+        shown += [_redact_single_url(listed[1], secret_path=False), listed[2]]
+        start = listed.end()
+    return "".join(shown) + _redact_single_url(url[start:], secret_path=secret_path)
+
+
+def _redact_single_url(url: str, *, secret_path: bool) -> str:
     scheme = match[0] if (match := re.match(_SCHEME, url)) else ""
     rest, user_info = url[len(scheme) :], ""
     # After a plain host name, an "@" belongs to the path. After "name:", it may end a password that contains "/".
-    # In a list of URLs, it may end the password of a later one.
+    # In a list that has a malformed URL, it may end the password of a later one.
     if "@" in rest and (re.match(r"[^/?#]*[:@]", rest) or re.search(r",\s*" + _SCHEME, rest)):
         rest, user_info = rest.rpartition("@")[2], f"{REDACTED}@"
     rest, _, fragment = rest.partition("#")

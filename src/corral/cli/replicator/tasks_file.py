@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+import os
+from pathlib import Path
+from typing import Any
 
 import click
 
@@ -16,9 +18,6 @@ from corral.system.documents import parse_toml
 from corral.system.input_files import read_input
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.text_files import text_of
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 def read_tasks(path: Path) -> dict[str, dict[str, Any]]:
@@ -50,9 +49,13 @@ def read_tasks(path: Path) -> dict[str, dict[str, Any]]:
 def _resolve_registry_file(topics: object, directory: Path) -> None:
     """Make the path of a file with a registry's client properties absolute. Workers read the file themselves."""
     format_ = topics.get("format") if isinstance(topics, dict) else None
-    if isinstance(format_, dict) and isinstance(address := format_.get("registry"), str) and "://" not in address:
-        with report_errors(SchemaError):
-            format_["registry"] = check_registry(address, directory)
+    if not isinstance(format_, dict) or not isinstance(address := format_.get("registry"), str) or "://" in address:
+        return
+    # The file may exist only on the workers, or be readable only by their user.
+    if Path(address).is_absolute() and not os.access(address, os.R_OK):
+        return
+    with report_errors(SchemaError):
+        format_["registry"] = check_registry(address, directory)
 
 
 def _resolve_command_config(topics: object, directory: Path) -> None:

@@ -23,7 +23,7 @@ from corral.mysql.sinks.avro.schemas import row_schema
 from corral.mysql.sinks.topic_clients import has_positions
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping, Sequence
+    from collections.abc import Collection, Mapping, Sequence
 
     from corral.mysql.binlog.rows import Row
     from corral.mysql.pipeline.field_forms import Check
@@ -179,7 +179,8 @@ class RecordApplier:
         # Names of columns ignore case.
         known = {str(column.name).lower(): column for column in table.columns}
         # ``hide`` and ``rename`` have the names of the source.
-        originals = _column_names([*fields, *identity], names, [str(column.name) for column in table.columns])
+        in_table, is_avro = [str(column.name) for column in table.columns], self._topics.format is not None
+        originals = _column_names([*fields, *identity], names, in_table, is_avro=is_avro)
         fields, identity = [originals[field] for field in fields], tuple(originals[field] for field in identity)
         schemas = [{**each, "field": originals.get(each["field"], each["field"])} for each in schemas]
         columns = {}
@@ -230,10 +231,13 @@ def _lacks(name: TableName, target: TableName) -> ReplicationError:
     return ReplicationError(f"the target has no table {target}: create it, or exclude {name}")
 
 
-def _column_names(fields: Iterable[str], renamed: Mapping[str, str], columns: Collection[str]) -> dict[str, str]:
+def _column_names(
+    fields: Collection[str], renamed: Mapping[str, str], columns: Collection[str], *, is_avro: bool
+) -> dict[str, str]:
     """The name of each field before it was adjusted for Avro, if ``rename`` or one of the target's columns explains it.
 
     Raises ReplicationError if several do: all names of one length in another script become the same underscores.
+    In Avro, a column with the field's own name is only one of them, because the producer may have hidden that column.
     """
     exact, new_names = {*renamed, *map(str.lower, columns)}, set(map(str.lower, renamed.values()))
     candidates = [
@@ -243,9 +247,12 @@ def _column_names(fields: Iterable[str], renamed: Mapping[str, str], columns: Co
     adjusted: dict[str, set[str]] = {}
     for column, mode in product(candidates, NameMode):
         adjusted.setdefault(adjust_name(column, mode).lower(), set()).add(column)
-    originals = {}
+    originals, own_names = {}, set(map(str.lower, fields))
     for field in fields:
-        found = [field] if field.lower() in exact else sorted(adjusted.get(field.lower(), [field]))
+        found = sorted(adjusted.get(field.lower(), [field]))
+        if field.lower() in exact:
+            is_certain = not is_avro or field.lower() in renamed
+            found = [field, *(each for each in found if not is_certain and each.lower() not in own_names)]
         if len(found) > 1:
             raise ReplicationError(
                 f"the field {field} may be the column {' or '.join(found)}: name its column in rename, as"

@@ -7,6 +7,7 @@ import json
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from corral.schemas.avro_reading import AvroTime
 from corral.schemas.decimals import decimal_text
 from corral.timeline.decoding import UnreadableError
 from corral.timeline.errors import TimelineError
@@ -156,17 +157,24 @@ def _describe_type(column: dict[str, Any]) -> str:
     return f"{column.get('name') or column.get('type')} {column.get('parameters') or ''}"
 
 
+def _as_bytes(value: str | bytes) -> bytes:
+    return value if isinstance(value, bytes) else base64.b64decode(value)
+
+
 def _convert_logical_types(row: dict[str, Any], columns: list[dict[str, Any]]) -> None:
     """Replace encoded decimals by their digits, and counts of days or of parts of a second by ISO 8601 text."""
     for column in columns:
         name, kind = column["field"], column.get("name")
-        value = row.get(name)
-        if kind is None or value is None:
+        if kind is None or row.get(name) is None:
             continue
-        if kind == "org.apache.kafka.connect.data.Decimal" and isinstance(value, str):
-            row[name] = decimal_text(base64.b64decode(value), int(column["parameters"]["scale"]))
+        if isinstance(row[name], AvroTime):
+            # Kafka Connect's own types also have a logical type in Avro.
+            row[name] = row[name].number
+        value = row[name]
+        if kind == "org.apache.kafka.connect.data.Decimal" and isinstance(value, str | bytes):
+            row[name] = decimal_text(_as_bytes(value), int(column["parameters"]["scale"]))
         elif kind == "io.debezium.data.VariableScaleDecimal":
-            row[name] = decimal_text(base64.b64decode(value["value"]), int(value["scale"]))
+            row[name] = decimal_text(_as_bytes(value["value"]), int(value["scale"]))
         elif kind in _DATES:
             row[name] = (to_datetime(0) + timedelta(days=value)).date().isoformat()
         elif kind in _NANOSECONDS:

@@ -16,7 +16,7 @@ from corral.schemas.avro_reading import AvroTime
 from corral.schemas.collection import Schemas, decode_with_own_schema
 from corral.schemas.encoding import Encoder
 from corral.schemas.files import DESCRIPTORS_BYTES_MAX
-from corral.schemas.framing import Headers, frame_in_headers, has_prefix, read_id
+from corral.schemas.framing import Headers, SchemaId, frame_in_headers, has_prefix, read_id
 from corral.schemas.kinds import (
     FIRST_MESSAGE,
     RegistryUnreachableError,
@@ -33,6 +33,7 @@ from corral.system.backoff import Backoff
 from corral.system.clock import REAL_CLOCK, Clock
 from corral.system.input_files import read_input
 from corral.timeline.avro_times import TimeForms
+from corral.timeline.connect_types import describe_rows
 from corral.timeline.errors import SpecificationError, TimelineError
 
 if TYPE_CHECKING:
@@ -191,7 +192,7 @@ def _find_schema(kind: str, options: Mapping[str, Any], clock: Clock) -> Decode:
     """What decodes data with the schema that the options name. Raises SchemaError."""
     view = options.get("view", View.VALUES)
     if "registry" in options:
-        return _ask_registry(options["registry"], kind, view, clock)
+        return _ask_registry(options["registry"], kind, view, clock, options.get("connect_types", False))
     if "schemas" in options:
         return _choose_schema(
             {int(number): make_avro(json.dumps(each), view=view) for number, each in options["schemas"].items()}
@@ -208,8 +209,9 @@ def _find_schema(kind: str, options: Mapping[str, Any], clock: Clock) -> Decode:
     return lambda data, headers, part: decode_with_own_schema(own, part, data, frame_in_headers(part, headers)).value
 
 
-def _ask_registry(address: str, kind: str, view: View, clock: Clock) -> Decode:
+def _ask_registry(address: str, kind: str, view: View, clock: Clock, has_connect_types: bool) -> Decode:
     schemas = Schemas(registry=address, view=view)
+    connect_schemas: dict[SchemaId | None, dict[str, Any]] = {}
 
     def decode(data: bytes, headers: Headers, part: str) -> Any:
         backoff = None
@@ -225,6 +227,11 @@ def _ask_registry(address: str, kind: str, view: View, clock: Clock) -> Decode:
                     raise
                 clock.sleep(backoff.next())
                 schemas.forget_failures()
+        if decoded is not None and has_connect_types and part == "value" and isinstance(decoded.value, dict):
+            if decoded.schema_id not in connect_schemas:
+                connect_schemas[decoded.schema_id] = describe_rows(decoded.encoder.schema.avro)
+            # That is the form of a JSON record with its schema.
+            return {"schema": connect_schemas[decoded.schema_id], "payload": decoded.value}
         if decoded is not None:
             return decoded.value
         if kind == "json":

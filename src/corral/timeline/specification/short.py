@@ -328,7 +328,11 @@ def _read_format(whole: Fields, folder: Path) -> Format:
             is_path = ":" not in address and "@" not in address
             options["registry"] = str((folder / address).absolute()) if is_path else address
             options["skips_unknown"] = given.take("skip_unknown_schemas", bool, False)
-            given.take("changes", bool, False)
+            is_changes = given.take("changes", bool, False)
+            if given.take("connect_types", bool, False):
+                if kind != "avro" or not is_changes:
+                    raise SpecificationError(given.at("connect_types"), 'needs type = "avro" and changes = true')
+                options["connect_types"] = True
         else:
             file = folder / given.take("schema", str)
             try:

@@ -8,20 +8,25 @@ from decimal import Decimal
 from types import SimpleNamespace
 from typing import Any
 
+import click
 import fastavro
 import pytest
 from cryptography.fernet import Fernet
 
-from corral.mysql.binlog.events import Change, Header, Rows, Transaction
+from corral.cli.replicator.tasks_file import read_tasks
+from corral.mysql.binlog.events import Change, Header, Rows, Session, Transaction
+from corral.mysql.binlog.positions import Position
 from corral.mysql.binlog.rows import ABSENT
 from corral.mysql.binlog.tables import Column, Kind, Table
 from corral.mysql.errors import ReplicationError, UnreachableError
 from corral.mysql.pipeline.record_formats import RecordDecoder
 from corral.mysql.schema.changes import parse_statement
-from corral.mysql.schema.declarations import Declaration
-from corral.mysql.schema.selection import Selection
+from corral.mysql.schema.declarations import Declaration, Syntax, read_default
+from corral.mysql.schema.selection import Selection, TableName
+from corral.mysql.schema.statement_tokens import read_tokens
 from corral.mysql.settings import AvroFormat, DecimalMode, NameMode, read_task
 from corral.mysql.sinks.avro.binary import write_bytes, write_long, write_unscaled
+from corral.mysql.sinks.avro.declaration_history import DeclarationHistory, End
 from corral.mysql.sinks.avro.declared_columns import DeclaredColumns
 from corral.mysql.sinks.avro.encoder import AvroEncoder
 from corral.mysql.sinks.avro.names import adjust_namespace
@@ -29,6 +34,7 @@ from corral.mysql.sinks.avro.schemas import to_avro, to_connect
 from corral.mysql.tasks.secrets import Vault, hide, keep_secrets
 from corral.timeline.changes import read_images
 from corral.timeline.decoding import make_decoder
+from corral.timeline.errors import SpecificationError
 from tests.support.mysql.avro_workload import read_recorded
 from tests.support.schema_registry import json_server
 from tests.support.timeline_messages import Sent, short, store, stored_rows
@@ -91,24 +97,64 @@ def test_debeziums_schemas_survive_the_way_back() -> None:
                     " ON DELETE SET DEFAULT,"
                     " MODIFY b CHAR(9) DEFAULT N'x' \"y\" COMMENT 'DEFAULT 1', ADD c SERIAL, DEFAULT CHARSET latin1,"
                     " ADD d INT SERIAL DEFAULT VALUE, ADD e INT AS (DEFAULT(a) + 1),"
-                    " ADD f DATE DEFAULT DATE '2020-01-02'"
+                    " ADD f CHAR(10) DEFAULT DATE '2020-01-02'"
                 )
             ],
             {"t": {"a": "4", "b": "'xy", "f": "'2020-01-02"}},
         ),
     ],
 )
-def test_defaults_follow_the_ddl(statements: list[str], defaults: dict[str, Any]) -> None:
+def test_defaults_follow_the_ddl_and_a_rewind(statements: list[str], defaults: dict[str, Any]) -> None:
     stored: dict[Any, Any] = {}
-    source = SimpleNamespace(query=lambda _: [(b"", b"CREATE TABLE `t` (`shown` int DEFAULT '7')")])
-    declared = DeclaredColumns(source, Selection(("d",), ("d._*",)), {}, stored.__setitem__)
-    for text in ("CREATE TABLE t (a INT DEFAULT 1, b INT DEFAULT 2, KEY (a))", *statements):
-        declared.follow(parse_statement(text, "d"))
-    assert defaults == {
-        name.table: {column: each.default for column, each in columns.items() if each.default}
-        for name, columns in stored.items()
-        if columns is not None
-    }
+    history: dict[Any, Any] = {}
+    source = SimpleNamespace(
+        query=lambda _: [(b"", b"CREATE TABLE `t` (`shown` int DEFAULT '7')")], server=SimpleNamespace(is_mariadb=False)
+    )
+
+    def start() -> DeclaredColumns:
+        earlier = DeclarationHistory(
+            {name: json.loads(json.dumps(each)) for name, each in history.items()}, history.__setitem__
+        )
+        known = {name: columns for name, columns in stored.items() if columns is not None}
+        return DeclaredColumns(source, Selection(("d",), ("d._*",)), known, stored.__setitem__, earlier)
+
+    def found() -> dict[str, Any]:
+        return {
+            name.table: {column: each.default for column, each in columns.items() if each.default}
+            for name, columns in stored.items()
+            if columns is not None
+        }
+
+    states = []
+    for number, text in enumerate(("CREATE TABLE t (a INT DEFAULT 1, b INT DEFAULT 2, KEY (a))", *statements)):
+        states.append(found())
+        start().follow(parse_statement(text, "d"), Session(), f"log.1:{number + 1}")
+    assert found() == defaults
+    for name in list(stored):
+        start().forget(name, Position.without_gtids("log.1", len(states), "s"))
+    assert found() == {}
+    for number, state in reversed(list(enumerate([*states, defaults]))):
+        start().rewind(Position.without_gtids("log.1", number, "s"))
+        assert found() == state
+    assert not any(history.values())
+
+
+@pytest.mark.parametrize("expression", ["(n + 1)", "(_a - 1)", "('a' = b)", "((1) + 1)", "date"])
+def test_an_expression_of_mariadb_is_no_default(expression: str) -> None:
+    text = f"INT DEFAULT {expression}"
+    assert read_default(text, read_tokens(text), Syntax(is_mariadb=True)) == ""
+
+
+def test_the_history_of_a_table_fits_into_a_record() -> None:
+    stored: dict[Any, Any] = {}
+    history, name = DeclarationHistory({}, stored.__setitem__), TableName("d", "t")
+    for number in range(1, 30):
+        history.add(name, {"c": Declaration("TEXT", f"'{number:60000}")}, End(f"0-1-{number}"))
+    assert len(json.dumps(stored[name])) < 500_000
+    # GTIDs cannot be compared with an offset.
+    assert history.rewind(Position.without_gtids("log.1", 4, "s"), is_mariadb=True) == {}
+    assert history.rewind(Position("", 0, "0-1-28"), is_mariadb=True)[name]["c"].default.endswith(" 29")
+    assert history.rewind(Position("", 0, "0-1-1"), is_mariadb=True)[name]["c"].default.endswith(" 27")
 
 
 @pytest.mark.parametrize(
@@ -118,10 +164,8 @@ def test_defaults_follow_the_ddl(statements: list[str], defaults: dict[str, Any]
         (Kind.INTEGER, b"", "0x10", 16),
         (Kind.INTEGER, b"", "'no number", None),
         (Kind.BITS, b"\0\1", "5", "\5"),
-        (Kind.TIME, b"\0", "0", 0),
-        (Kind.TIME, b"\0", "'10:30", 37_800_000_000),
-        (Kind.DATE, b"", "19700103", 2),
-        (Kind.DATETIME, b"\0", "'1970-1-2 0:00", 86_400_000),
+        (Kind.YEAR, b"", "'0000", 0),
+        (Kind.DECIMAL, b"\5\2", "-0.001", "0.00"),
         (Kind.DECIMAL, b"\5\2", "1.005", "1.01"),
     ],
 )
@@ -174,6 +218,73 @@ def test_the_timeline_and_a_task_read_the_records(tmp_path: Any) -> None:
         decoder.decode(records[0][1], "value")
     with pytest.raises(ValueError, match="if it is Avro, add format"):
         RecordDecoder(None).decode(records[0][1], "value")
+
+
+@pytest.mark.slow
+def test_the_timeline_converts_the_types_of_connect_on_request(tmp_path: Any) -> None:
+    day = Column(10, b"", Kind.DATE, name="day")
+    encoders = [encoder_of(day, Column(18, bytes([digits]), Kind.DATETIME, name="at")) for digits in (3, 6)]
+    encoders[1].use_frames(b"\0\0\0\0\1", b"\0\0\0\0\3")
+    records = [
+        records_of(encoder, Change.INSERT, (number, "2024-03-15", "2024-03-15 01:02:03.500"))[0]
+        for number, encoder in enumerate(encoders)
+    ]
+    # Debezium writes these with time.precision.mode=connect, and for PostgreSQL's NUMERIC.
+    connect_date = {"type": "int", "connect.name": "org.apache.kafka.connect.data.Date", "logicalType": "date"}
+    number = {"type": "record", "name": "N", "connect.name": "io.debezium.data.VariableScaleDecimal"}
+    number["fields"] = [{"name": "scale", "type": "int"}, {"name": "value", "type": "bytes"}]
+    row = {
+        "type": "record",
+        "name": "R",
+        "fields": [{"name": "d", "type": connect_date}, {"name": "n", "type": number}],
+    }
+    other = {
+        "type": "record",
+        "name": "E",
+        "fields": [{"name": "after", "type": row}, {"name": "op", "type": "string"}],
+    }
+    schemas = ["", encoders[0].key_schema, *(each.value_schema for each in encoders), json.dumps(other)]
+    with json_server(lambda _, parts, __: {"schema": schemas[int(parts[-1])]}) as url:
+        format_ = {"type": "avro", "registry": url, "changes": True}
+
+        def images(**options: Any) -> list[Any]:
+            decoder = make_decoder(short(format=format_ | options).format)
+            pairs = [*(each[:2] for each in records), (None, b"\0\0\0\0\4\2\2\2\x0f\2c")]
+            return [read_images(decoder, "t", *pair)[0] for pair in pairs]
+
+        plain, converted = images(), images(connect_types=True)
+        given = short(format=format_ | {"connect_types": True}, time="at", dimensions=["day"], measures={"n": "count"})
+        store(tmp_path, given, [[Sent(value, number, key) for number, (key, value, _) in enumerate(records)]])
+    assert [(each.row["day"], each.row["at"]) for each in plain[:2]] == [
+        (19797, 1710464523500),
+        (19797, 1710464523500000),
+    ]
+    assert {(each.row["day"], each.row["at"]) for each in converted[:2]} == {
+        ("2024-03-15", "2024-03-15T01:02:03.500000")
+    }
+    assert converted[2].row == {"d": "1970-01-02", "n": "1.5"}
+    assert [each.key for each in converted] == [each.key for each in plain]
+    assert [json.loads(each.schema)["at"].strip() for each in converted[:2]] == [
+        "io.debezium.time.Timestamp",
+        "io.debezium.time.MicroTimestamp",
+    ]
+    assert stored_rows(tmp_path, "SELECT __time::DATE::VARCHAR, day, n") == [("2024-03-15", "2024-03-15", 2)]
+    with pytest.raises(SpecificationError, match="changes = true"):
+        short(format=AVRO | {"connect_types": True})
+
+
+def test_the_file_of_a_registry_may_exist_only_on_the_workers(tmp_path: Any) -> None:
+    def registry_of(path: Any) -> str:
+        topics = f'{{ brokers = "b:1", prefix = "p", format = {{ type = "avro", registry = "{path}" }} }}'
+        (tmp_path / "tasks.toml").write_text(f"[tasks.t]\nsource = {{}}\ntopics = {topics}")
+        return read_tasks(tmp_path / "tasks.toml")["t"]["topics"]["format"]["registry"]
+
+    file = tmp_path / "registry.properties"
+    assert registry_of(file) == str(file)
+    with pytest.raises(click.ClickException, match="or a file of client properties"):
+        registry_of(file.name)
+    file.write_text("schema.registry.url=http://r:1")
+    assert registry_of(file.name) == str(file)
 
 
 @pytest.mark.parametrize(

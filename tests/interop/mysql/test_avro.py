@@ -15,6 +15,7 @@ from confluent_kafka import Producer
 from corral.kafka.admin.topics import delete_topics
 from corral.kafka.client.blocking import run_blocking
 from corral.kafka.client.client import KafkaClient
+from corral.mysql.binlog.positions import Position
 from corral.mysql.checks.task import check_task
 from corral.mysql.errors import ReplicationError, UnreachableError
 from corral.mysql.settings import AvroFormat, read_task
@@ -29,7 +30,7 @@ from tests.support.cli.recommendations import follow
 from tests.support.interop.databases import Database
 from tests.support.interop.replicated import LIMIT_S, Memory, Task
 from tests.support.mysql import avro_workload
-from tests.support.mysql.avro_workload import DEFAULTS, Framed, read_messages, read_recorded, with_schemas
+from tests.support.mysql.avro_workload import DEFAULTS, SPELLINGS, Framed, read_messages, read_recorded, with_schemas
 from tests.support.mysql.columns import COLUMNS
 from tests.support.schema_registry import json_server
 from tests.support.waiting import wait_until
@@ -61,6 +62,15 @@ DIFFERENCES = {
     },
 }
 """By topic and field: our value and Debezium's. The manual lists them."""
+GARBLED = {
+    "VARCHAR(9) DEFAULT '😀?'": "😀?",
+    "VARCHAR(9) CHARACTER SET utf16 DEFAULT '😀'": "😀",
+    "ENUM('x','😀') DEFAULT '😀'": "😀",
+    "BINARY(4) DEFAULT 'a'": "a\0\0\0",
+    "VARBINARY(9) DEFAULT 'é\\n'": "\xc3\xa9\n",
+    "YEAR DEFAULT 0": 0,
+}
+"""The values of the defaults that Debezium changes also in its snapshot. The manual lists them."""
 
 
 class Servers:
@@ -139,6 +149,16 @@ def compare(ours: Framed, theirs: Framed) -> Iterator[tuple[str, tuple[Any, Any]
                 yield f"{part}.{field}", (left.get(field), right.get(field))
 
 
+def defaults_of(schema: str) -> list[Any]:
+    return [each.get("default") for each in row_schema(to_connect(schema))["fields"]]
+
+
+def _assert_spellings(schema: str, others: dict[str, Any] | None = None) -> None:
+    """Whatever the spelling, a default is the one of Debezium's snapshot."""
+    theirs = dict(zip(SPELLINGS, defaults_of(read_recorded()["p.c.old_spellings"][0].value.schema), strict=True))
+    assert dict(zip(SPELLINGS, defaults_of(schema), strict=True)) == theirs | GARBLED | (others or {})
+
+
 def test_records_are_debeziums(servers: Servers) -> None:
     source, theirs = servers.source, read_recorded()
     source.run(*avro_workload.BEFORE)
@@ -165,6 +185,9 @@ def test_records_are_debeziums(servers: Servers) -> None:
         messages = [each for prefix in prefixes for each in read_messages(servers.broker.address, prefix, "c.last", 2)]
     ours, found = with_schemas(messages, servers.registry.url), {}
     assert ours.keys() == theirs.keys()
+    for age in ("old", "new"):
+        _assert_spellings(ours[f"p.c.{age}_spellings"][0].value.schema)
+        del theirs[f"p.c.{age}_spellings"]
     for topic, records in theirs.items():
         for own, record in zip(ours[topic], records, strict=True):
             # The id and the bytes of a key decide its partition.
@@ -290,12 +313,29 @@ def test_each_change_comes_once_with_its_schema(servers: Servers, monkeypatch: p
     with task:
         messages = read_messages(servers.broker.address, "killed", "killed.t", 4)
     records = with_schemas(messages, servers.registry.url)["killed.killed.t"]
-    defaults = [
-        [each.get("default") for each in row_schema(to_connect(each.value.schema))["fields"]] for each in records
-    ]
+    defaults = [defaults_of(each.value.schema) for each in records]
     assert defaults == [[None, 1], [None, 2], [None, 3, 7], [None, 3, 7]]
     assert [decode(each.key)["id"] for each in records] == [1, 2, 3, 4]
     assert client.list_versions(servers.registry.url, "killed.killed.t-value") == [1, 2, 3]
+
+
+def test_a_rewind_repeats_records_with_their_schemas(servers: Servers) -> None:
+    task = create(servers, "rewound", "id INT PRIMARY KEY, n INT DEFAULT 1")
+    servers.source.run("ALTER TABLE rewound.t ADD flag BOOLEAN DEFAULT TRUE")
+    ((gtids,),) = servers.source.run("SELECT @@GLOBAL.gtid_executed")
+    servers.source.run(
+        "USE rewound",
+        "INSERT INTO t (id) VALUES (2)",
+        "ALTER TABLE t ALTER n SET DEFAULT 2, DROP flag",
+        "INSERT INTO t (id) VALUES (3)",
+    )
+    with task:
+        servers.values("rewound", "rewound.t", 3)
+    with task.starting_at(Position("", 0, gtids)):
+        messages = read_messages(servers.broker.address, "rewound", "rewound.t", 5)
+    schemas = [each.value.schema for each in with_schemas(messages, servers.registry.url)["rewound.rewound.t"]]
+    assert [defaults_of(each) for each in schemas[1:3]] == [[None, 1, True], [None, 2]]
+    assert schemas[3:] == schemas[1:3]
 
 
 def test_a_topic_keeps_its_format(servers: Servers) -> None:
@@ -347,6 +387,29 @@ def test_an_emptied_registry_is_noticed_also_after_ddl(servers: Servers, others:
             task.fail()
 
 
+@pytest.mark.parametrize("lost", ["records", "keys"])
+def test_a_running_task_notices_lost_schemas(servers: Servers, monkeypatch: pytest.MonkeyPatch, lost: str) -> None:
+    name, numbers = f"lost_{lost}", iter(range(2, 10**6))
+    monkeypatch.setattr("corral.mysql.sinks.avro.sink._VERIFY_S", 0)
+    with Broker() as broker, SchemaRegistry(broker.address) as registry:
+        task = create(Servers(servers.source, servers.broker, registry), name)
+
+        def insert() -> Any:
+            servers.source.run(f"INSERT INTO {name}.t VALUES ({next(numbers)})")
+            return task.error
+
+        with task:
+            insert()
+            read_messages(servers.broker.address, name, f"{name}.t", 2, only_last=True)
+            for permanent in (False, True):
+                subject = f"{name}.{name}.t-{'key' if lost == 'keys' else 'value'}"
+                # In between, the task gets no record for which it could register the schema again.
+                client.delete(registry.url, subject, None, permanent=permanent)
+            wait_until(insert, limit_s=LIMIT_S)
+    assert isinstance(task.error, ReplicationError)
+    assert f"the schema that {lost} in {name}.{name}.t name by" in str(task.error)
+
+
 def test_keys_that_move_during_a_snapshot_remove_no_rows(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:
     servers.broker.create_topic("midway.midway.t", partitions=2)
     rows = ",".join(f"({number})" for number in range(300))
@@ -377,17 +440,24 @@ def test_keys_that_move_during_a_snapshot_remove_no_rows(servers: Servers, monke
     assert b"during its snapshot" in servers.notices("midway")[b"midway.midway.t"]
 
 
-def test_a_task_does_not_guess_the_column_of_an_adjusted_name(servers: Servers) -> None:
-    columns = "id INT PRIMARY KEY, 名前 CHAR(1) DEFAULT 'n', 住所 CHAR(1)"
-    create(servers, "script", columns, hide=["script.t.住所"])
-    servers.source.run("CREATE DATABASE copy", "CREATE TABLE copy.t (id INT PRIMARY KEY, 名前 CHAR(1), 住所 CHAR(1))")
-    given = {"source": servers.topics("script"), "include": ["script"]}
-    task = servers.task("guessing", rename={"script": "copy"}, **given)
-    with task, pytest.raises(ReplicationError, match="the field __ may be the column 住所 or 名前"):
+@pytest.mark.parametrize(
+    ("name", "sent", "hidden", "field"),
+    [("script", "名前", "住所", "__"), ("space", "a b", "a_b", "a_b"), ("exact", "a_b", "a b", "a_b")],
+)
+def test_a_task_does_not_guess_the_column_of_an_adjusted_name(
+    servers: Servers, name: str, sent: str, hidden: str, field: str
+) -> None:
+    columns, copy = f"id INT PRIMARY KEY, `{sent}` CHAR(1) DEFAULT 'n', `{hidden}` CHAR(1)", f"{name}_copy"
+    create(servers, name, columns, hide=[f"{name}.t.{hidden}"])
+    servers.source.run(f"CREATE DATABASE {copy}", f"CREATE TABLE {copy}.t ({columns.replace('DEFAULT', 'COMMENT')})")
+    given = {"source": servers.topics(name), "include": [name]}
+    task = servers.task(copy, rename={name: copy}, **given)
+    either = f"({sent} or {hidden}|{hidden} or {sent})"
+    with task, pytest.raises(ReplicationError, match=f"the field {field} may be the column {either}"):
         task.fail()
-    with servers.task("guessing", rename={"script": "copy", "script.t.__": "名前"}, **given) as task:
-        wait_until(lambda: task.error or servers.source.run("SELECT * FROM copy.t"), limit_s=LIMIT_S)
-    assert (task.error, servers.source.run("SELECT * FROM copy.t")) == (None, ((1, "n", None),))
+    with servers.task(copy, rename={name: copy, f"{name}.t.{field}": sent}, **given) as task:
+        wait_until(lambda: task.error or servers.source.run(f"SELECT * FROM {copy}.t"), limit_s=LIMIT_S)
+    assert (task.error, servers.source.run(f"SELECT * FROM {copy}.t")) == (None, ((1, "n", None),))
 
 
 def test_consumers_are_told_of_moved_keys_and_lost_values(servers: Servers) -> None:
@@ -407,6 +477,61 @@ def test_consumers_are_told_of_moved_keys_and_lost_values(servers: Servers) -> N
     assert {repr(value["after"].get("flag")) for value in values} == {"None", "True", "False"}
 
 
+def read_both_ways(servers: Servers, name: str, sessions: dict[str, dict[str, Any]]) -> list[str]:
+    """Create a table with the columns of each session's setting, before the task starts and after it.
+
+    Asserts that both get the same fields, with the given defaults unless these are None. Returns the schemas.
+    """
+
+    def run_all(age: str) -> None:
+        for number, (setting, columns) in enumerate(sessions.items()):
+            definitions = ", ".join(f"s{index} {text}" for index, text in enumerate(columns))
+            servers.source.run(f"SET {setting}", f"CREATE TABLE {name}.{age}{number} ({definitions})")
+
+    servers.source.run(f"CREATE DATABASE {name}")
+    run_all("old")
+    with servers.task(name, include=[name], topics=servers.topics(name)) as task:
+        copied(task)
+        run_all("new")
+        tables = [f"{name}.{age}{number}" for number in range(len(sessions)) for age in ("old", "new")]
+        servers.source.run(avro_workload.MODE, *(f"INSERT INTO {table} () VALUES ()" for table in tables))
+        read_messages(servers.broker.address, name, tables[-1], 1, only_last=True)
+    schemas = [client.read_version(servers.registry.url, f"{name}.{table}-value", 1)["schema"] for table in tables]
+    for columns, old, new in zip(sessions.values(), schemas[::2], schemas[1::2], strict=True):
+        assert row_schema(to_connect(new)) == row_schema(to_connect(old.replace(".old", ".new")))
+        found = zip(columns.items(), defaults_of(new), strict=True)
+        assert {text: value for (text, wanted), value in found if wanted not in (None, value)} == {}
+    return schemas[::2]
+
+
+SESSIONS: dict[str, dict[str, Any]] = {
+    "time_zone = '+02:00'": {
+        "TIMESTAMP NULL DEFAULT '2020-01-02 03:04:05'": "2020-01-02T01:04:05Z",
+        "DATETIME DEFAULT '1970-1-2 0:00'": 86_400_000,
+    },
+    "sql_mode = 'NO_BACKSLASH_ESCAPES'": {"VARCHAR(9) DEFAULT 'a\\n'": "a\\\\n"},
+    "sql_mode = 'REAL_AS_FLOAT', explicit_defaults_for_timestamp = OFF": {
+        "TIMESTAMP": "1970-01-01T00:00:00Z",
+        "TIMESTAMP(3)": "1970-01-01T00:00:00Z",
+        "TIMESTAMP NULL": None,
+        "REAL(5,2) DEFAULT 1.119": 1.12,
+    },
+}
+
+
+def test_a_default_depends_on_its_session(servers: Servers) -> None:
+    own = {
+        "time_zone = '-01:00'": {
+            "TIMESTAMP NULL DEFAULT '2020-01-02 03:04:05+02:00'": "2020-01-02T01:04:05Z",
+            "DATETIME DEFAULT '1970-01-02 03:00:00+02:00'": 86_400_000,
+            "VARCHAR(2) DEFAULT 'a    '": "a ",
+            "VARCHAR(2) DEFAULT '😀'": "😀",
+        },
+        "sql_mode = 'TIME_TRUNCATE_FRACTIONAL'": {"TIME DEFAULT '00:00:01.9'": 1_000_000},
+    }
+    read_both_ways(servers, "sessions", SESSIONS | own)
+
+
 def test_mariadb_shows_the_same_defaults(servers: Servers, tmp_path: Path) -> None:
     (recorded, *_) = read_recorded()["p.c.old_defaults"]
     theirs = {each["field"]: each for each in row_schema(to_connect(recorded.value.schema))["fields"]}
@@ -417,6 +542,30 @@ def test_mariadb_shows_the_same_defaults(servers: Servers, tmp_path: Path) -> No
         mariadb = Servers(source, servers.broker, servers.registry)
         with mariadb.task("maria", include=["c"], topics=servers.topics("maria")):
             assert mariadb.values("maria", "c.u", 1)[0]["after"] == {"id": UUID}
+        own = {
+            "sql_mode = 'TIME_ROUND_FRACTIONAL'": {
+                "TIME DEFAULT '-00:00:01.9'": -2_000_000,
+                "INET6 DEFAULT '::1'": "\0" * 15 + "\1",
+                "INET4 DEFAULT '1.2.3.4'": "\1\2\3\4",
+                f"UUID DEFAULT '{UUID.upper().replace('-', '')}'": UUID,
+                "INT DEFAULT ((-1))": -1,
+                "INT DEFAULT (1 + 1)": None,
+                "DATETIME(3) DEFAULT (NOW(3))": 0,
+                "DATETIME DEFAULT (NOW() + INTERVAL 1 DAY)": None,
+                "TEXT DEFAULT 'it''s 😀'": "it''s 😀",
+                "BLOB DEFAULT 0xFF": "\xff",
+                "VARCHAR(9) DEFAULT _latin1 x'E9'": "é",
+            }
+        }
+        spelled, *_ = read_both_ways(
+            mariadb, "spelled", {avro_workload.MODE[4:]: dict.fromkeys(SPELLINGS)} | SESSIONS | own
+        )
+    # MariaDB cuts the fraction off.
+    cut = {
+        "TIME(2) DEFAULT '01:00:00.129'": 3_600_120_000,
+        "DATETIME(2) DEFAULT '2020-01-01 23:59:59.999'": 1_577_923_199_990,
+    }
+    _assert_spellings(spelled, cut)
     schema = client.read_version(servers.registry.url, "maria.c.old_defaults-value", 1)["schema"]
     ours = {each["field"]: each for each in row_schema(to_connect(schema))["fields"]}
     assert {field: each.get("default") for field, each in ours.items() if each != theirs[field]} == {

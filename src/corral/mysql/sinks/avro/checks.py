@@ -12,8 +12,8 @@ import pymysql
 
 from corral.mysql.errors import ReplicationError, UnreachableError
 from corral.mysql.findings import Finding
-from corral.mysql.sinks.avro.declared_columns import show_declarations
 from corral.mysql.sinks.avro.encoder import AvroEncoder
+from corral.mysql.sinks.avro.source_defaults import show_declarations
 from corral.mysql.sinks.avro.subjects import Subjects, waiting_for_registry
 from corral.mysql.sinks.records import label_columns
 from corral.mysql.sinks.topic_clients import topic_name

@@ -73,7 +73,7 @@ def make_column(
     schema, write = _choose_type(column, declaration, format_, decoders, note_loss)
     # Debezium's schema for a geometry other than POINT is always optional.
     schema["optional"] = column.is_nullable or (column.kind is Kind.GEOMETRY and not column.is_point)
-    default = _encode_default(column, declaration, schema, write)
+    default = _encode_default(column, default_value(column, declaration, decoders), schema, write)
     if default is not None:
         schema["default"] = _read_primitive(schema["type"], default)
     branch, null = (SECOND, FIRST) if default is None else (FIRST, SECOND)
@@ -206,14 +206,14 @@ def _vector(value: bytes) -> bytes:
     return (write_long(len(value) // 4) + value if value else b"") + write_long(0)
 
 
-def _encode_default(column: Column, declaration: Declaration, schema: dict[str, Any], write: Writer) -> bytes | None:
-    value = default_value(column, declaration.default)
+def _encode_default(column: Column, value: Any, schema: dict[str, Any], write: Writer) -> bytes | None:
     if value is None:
         return None
-    if isinstance(value, bytes):
-        return write_bytes(value) if schema["type"] == "bytes" else write_string(value.decode(errors="replace"))
+    if isinstance(value, str) and column.kind in (Kind.STRING, Kind.ENUM, Kind.SET):
+        return write_string(value)
     if column.kind is Kind.DECIMAL:
-        value = _EXACT.quantize(value, _EXACT.scaleb(1, -_digits(column)[1]))
+        # A column has no negative zero.
+        value = _EXACT.plus(_EXACT.quantize(value, _EXACT.scaleb(1, -_digits(column)[1])))
     if schema["type"] == "boolean":
         return bytes([bool(value)])
     try:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import logging
 import zlib
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
-from corral.mysql.errors import ReplicationError
+from corral.mysql.errors import ReplicationError, UnreachableError
 from corral.mysql.sinks.avro.binary import write_long, write_string
 from corral.mysql.sinks.avro.checks import check_subjects
+from corral.mysql.sinks.avro.declaration_history import DeclarationHistory
 from corral.mysql.sinks.avro.declared_columns import DeclaredColumns
 from corral.mysql.sinks.avro.encoder import AvroEncoder, AvroEnvelopes
 from corral.mysql.sinks.avro.names import adjust_namespace
@@ -19,6 +20,7 @@ from corral.mysql.sinks.topic_clients import heartbeat_topic, topic_name
 from corral.mysql.sinks.topic_positions import SchemaIds
 from corral.mysql.sinks.topic_sink import TopicSink
 from corral.schemas.framing import write_frame
+from corral.schemas.kinds import SchemaError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -35,6 +37,11 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("corral.replicator")
 
+_VERIFY_S: Final = 10.0
+"""How often a run verifies that the registry still has its schemas."""
+_VERIFY_AFTER_FAILURE_S: Final = 300.0
+"""A request to a registry that is away holds up the run until its timeout."""
+
 
 class AvroSink(TopicSink):
     """Registering is idempotent, so a run that repeats a transaction gives its records the same ids."""
@@ -47,24 +54,50 @@ class AvroSink(TopicSink):
         self._with_new_key_schema: set[TableName] = set()
         self._lossy: set[tuple[TableName, str]] = set()
         """The fields that this run has found too narrow for a value."""
+        self._is_rewound = False
+        self._verification_due_s = self._clock.monotonic_s() + _VERIFY_S
 
     @staticmethod
     def check(settings: TaskSettings, tables: list[TableName]) -> Iterator[Finding]:
         yield from TopicSink.check(settings, tables)
         yield from check_subjects(settings, tables)
 
+    def note_rewound(self) -> None:
+        self._is_rewound = True
+
     def start(self, position: Position, *, is_new: bool) -> None:
         positions = self._positions
+        history = DeclarationHistory(positions.declaration_history, positions.store_declaration_history)
         self._declared = DeclaredColumns(
-            self._source, self._selection, positions.declarations, positions.store_declarations
+            self._source, self._selection, positions.declarations, positions.store_declarations, history
         )
         self._declared.read_source(has_missed_ddl=not positions.has_avro)
+        if self._is_rewound:
+            self._declared.rewind(position)
         super().start(position, is_new=is_new)
+
+    def commit(self) -> None:
+        super().commit()
+        # A slow registry must not keep a transaction of the broker open.
+        if self._clock.monotonic_s() >= self._verification_due_s:
+            self._verify_ids()
+
+    def _verify_ids(self) -> None:
+        """If the registry has lost schemas, each table gets a new encoder, which compares the ids."""
+        pause_s = _VERIFY_S
+        try:
+            if self._subjects.has_lost_ids():
+                self._encoders.clear()
+        except (UnreachableError, SchemaError) as error:
+            # Records with known ids do not need the registry.
+            log.warning("the schema ids of the records cannot be verified: %s", error)
+            pause_s = _VERIFY_AFTER_FAILURE_S
+        self._verification_due_s = self._clock.monotonic_s() + pause_s
 
     # Declarations
 
     def apply_ddl(self, statement: Statement, event: Query, transaction: Transaction) -> None:
-        self._declared.follow(statement)
+        self._declared.follow(statement, event.session, transaction.id)
         # The binlog describes a table as before if only a default has changed.
         for name in statement.tables:
             self._encoders.pop(name, None)
@@ -72,19 +105,19 @@ class AvroSink(TopicSink):
 
     def replace_tables(self, names: list[TableName], cause: str, position: Position) -> None:
         for name in names:
-            self._forget(name)
+            self._forget(name, position)
         super().replace_tables(names, cause, position)
 
     def note_skipped(self, name: TableName) -> None:
-        self._forget(name)
+        self._forget(name, self._reached.position)
         super().note_skipped(name)
 
     def note_diverged(self, position: Position) -> None:
         self._declared.read_source(has_missed_ddl=True)
         super().note_diverged(position)
 
-    def _forget(self, name: TableName) -> None:
-        self._declared.forget(name)
+    def _forget(self, name: TableName, position: Position | None) -> None:
+        self._declared.forget(name, position)
         self._encoders.pop(name, None)
 
     # Records
@@ -117,8 +150,11 @@ class AvroSink(TopicSink):
             is_lost = last.value != ids.value
             problem = f"has the id {ids.value} for the schema that records in {topic} name by {last.value}"
         else:
-            is_lost = last.value == ids.value or not self._subjects.is_of_topic(last.value, topic)
+            is_lost = last.value == ids.value or not self._subjects.is_of_topic(last.value, topic, "Envelope")
             problem = f"no longer has the schema that records in {topic} name by the id {last.value}"
+        if not is_lost and last.key is not None and last.key != ids.key:
+            is_lost = not self._subjects.is_of_topic(last.key, topic, "Key")
+            problem = f"no longer has the schema that keys in {topic} name by the id {last.key}"
         if is_lost and self.has_records(self._selection.target(name)):
             raise ReplicationError(
                 f"the registry {problem}, so consumers cannot read them. Name the registry that has their schemas, or"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 from corral.mysql.errors import ReplicationError, UnreachableError
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from corral.mysql.binlog.tables import Table
     from corral.mysql.settings import AvroFormat
-    from corral.mysql.sinks.avro.declared_columns import Declarations
+    from corral.mysql.sinks.avro.source_defaults import Declarations
 
 
 @contextmanager
@@ -60,14 +60,26 @@ class Subjects:
             except UnknownSchemaError:
                 return None
 
-    def is_of_topic(self, schema_id: int, topic: str) -> bool:
-        """Whether an id names a schema of a topic's change records."""
+    def has_lost_ids(self) -> bool:
+        """Verify one of the registered ids, each in turn. If the registry lacks it, all are registered again."""
+        if not self._ids:
+            return False
+        subject, schema = entry = next(iter(self._ids))
+        known = self._ids[entry] = self._ids.pop(entry)
+        with waiting_for_registry(), suppress(UnknownSchemaError):
+            if registry.look_up(self._format.registry, subject, {"schema": schema}).get("id") == known:
+                return False
+        self._ids.clear()
+        return True
+
+    def is_of_topic(self, schema_id: int, topic: str, record: str) -> bool:
+        """Whether an id names a schema of a topic's change records. ``record`` is "Envelope" or "Key"."""
         with waiting_for_registry():
             try:
                 text = str(registry.read_schema(self._format.registry, schema_id).get("schema"))
             except UnknownSchemaError:
                 return False
-        return any(f'"{adjust_namespace(topic, mode)}.Envelope"' in text for mode in NameMode)
+        return any(f'"{adjust_namespace(topic, mode)}.{record}"' in text for mode in NameMode)
 
     def read_fields(self, topic: str) -> list[dict[str, Any]] | None:
         """The Connect schemas of the columns in a topic's latest version; None if that is not of change records."""

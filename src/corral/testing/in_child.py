@@ -16,12 +16,12 @@ import socket
 import subprocess
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar, TypeVarTuple
+from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
 
 import corral
 from corral.system.paired_child import PairedChild, parent_descriptor
 from corral.testing.errors import ServerError, StartError
-from corral.testing.in_thread import RESPONSE_TIMEOUT_S, ThreadBackend
+from corral.testing.in_thread import ThreadBackend, response_timeout_s
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -31,9 +31,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
-
-_TIMEOUT_S: Final = 2 * RESPONSE_TIMEOUT_S
-"""Longer than the child itself waits, so that its error message arrives."""
 
 
 class ChildBackend:
@@ -55,7 +52,8 @@ class ChildBackend:
         # parent ends while the child is paused, the system ends the child, because it is an orphaned, stopped group.
         self._process = PairedChild("corral.testing.in_child", theirs, env=_environment(), process_group=0)
         self.pid = self._process.pid
-        self._socket.settimeout(_TIMEOUT_S)
+        # Longer than the child itself waits, so that its error message arrives.
+        self._socket.settimeout(2 * response_timeout_s())
         self._channel = self._socket.makefile("rwb")
         try:
             self._ask("start", make, address)
@@ -105,7 +103,8 @@ class ChildBackend:
             self._channel.flush()
             went_well, result = pickle.load(self._channel)
         except TimeoutError:
-            raise ServerError(f"the server's process {self.pid} did not answer within {_TIMEOUT_S:.0f} s") from None
+            waited_s = self._socket.gettimeout()
+            raise ServerError(f"the server's process {self.pid} did not answer within {waited_s:.0f} s") from None
         except (EOFError, ConnectionError):
             raise self._ended() from None
         if not went_well:
@@ -115,7 +114,7 @@ class ChildBackend:
     def _ended(self) -> ServerError:
         assert self._process is not None
         try:
-            status = self._process.wait(RESPONSE_TIMEOUT_S)
+            status = self._process.wait(response_timeout_s())
         except subprocess.TimeoutExpired:
             return ServerError(f"the server's process {self.pid} runs but does not answer")
         return ServerError(f"the server's process {self.pid} ended by itself with status {status}")
@@ -128,7 +127,7 @@ class ChildBackend:
             self._channel.close()
         self._socket.close()
         self._paused = False
-        self._process.wait_or_kill(RESPONSE_TIMEOUT_S)
+        self._process.wait_or_kill(response_timeout_s())
         self._process = None
         self.pid = None
 

@@ -26,11 +26,14 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
-RESPONSE_TIMEOUT_S: Final = 30.0
-"""Longer than a server takes for any request of a test."""
 CLOSE_LIMIT_S: Final = 0.5
 """How long clients can read their last replies before their connections are cut."""
 _POLL_INTERVAL_S: Final = 0.001
+
+
+def response_timeout_s() -> float:
+    """Longer than a server takes for any request of a test. The server's own waits are scaled, so this one is too."""
+    return 30.0 * timeouts.scale()
 
 
 class Connection(Protocol):
@@ -117,8 +120,8 @@ class ThreadBackend:
 
         self._paused = True
         self._loop.call_soon_threadsafe(block)
-        if not blocked.wait(RESPONSE_TIMEOUT_S):
-            raise ServerError(f"the server did not pause within {RESPONSE_TIMEOUT_S:.0f} s")
+        if not blocked.wait(response_timeout_s()):
+            raise ServerError(f"the server did not pause within {response_timeout_s():.0f} s")
 
     def resume(self) -> None:
         """Continue the event loop."""
@@ -130,10 +133,10 @@ class ThreadBackend:
             raise ServerError(f"the server stopped by itself: {self._program.failed}")
         response = asyncio.run_coroutine_threadsafe(control(self._program, *args), self._loop)
         try:
-            return response.result(RESPONSE_TIMEOUT_S)
+            return response.result(response_timeout_s())
         except TimeoutError:
             response.cancel()
-            raise ServerError(f"the server did not answer within {RESPONSE_TIMEOUT_S:.0f} s") from None
+            raise ServerError(f"the server did not answer within {response_timeout_s():.0f} s") from None
 
     def _crash(self) -> None:
         """Only once: a broker would give back twice what it holds."""
@@ -154,8 +157,7 @@ class ThreadBackend:
         if thread is threading.current_thread():
             # The garbage collector closes a forgotten server on the server's own thread, which ends by itself now.
             return
-        # A broker waits for the end of its session, and that wait is scaled too.
-        timeout_s = RESPONSE_TIMEOUT_S * timeouts.scale()
+        timeout_s = response_timeout_s()
         thread.join(timeout_s)
         if thread.is_alive():
             raise ServerError(f"the server did not end within {timeout_s:.0f} s")

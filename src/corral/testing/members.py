@@ -11,7 +11,7 @@ from corral.system.backoff import Backoff
 from corral.testing.controlled import State
 from corral.testing.errors import ServerError
 from corral.testing.in_child import ChildBackend
-from corral.testing.in_thread import RESPONSE_TIMEOUT_S, ThreadBackend
+from corral.testing.in_thread import ThreadBackend, response_timeout_s
 from corral.testing.lifecycle import Lifecycle
 from corral.testing.network import Network
 
@@ -148,14 +148,14 @@ class Members(Lifecycle, Generic[Config]):
         self, ask: Callable[[int], Found], choose: Callable[[Mapping[int, Found]], Iterable[int]], complaint: str
     ) -> dict[int, Found]:
         """Wait until ``choose`` finds members by what the running ones answer. Returns the responses of those."""
-        backoff = Backoff.up_to(_POLL_INTERVAL_S, timeout_s=RESPONSE_TIMEOUT_S)
+        backoff = Backoff.up_to(_POLL_INTERVAL_S, timeout_s=response_timeout_s())
         while True:
             responses = {sid: ask(sid) for sid in self._running()}
             found = {sid: responses[sid] for sid in choose(responses)}
             if found:
                 return found
             if backoff.expired:
-                raise ServerError(f"{complaint} within {RESPONSE_TIMEOUT_S:.0f} s: {responses}")
+                raise ServerError(f"{complaint} within {response_timeout_s():.0f} s: {responses}")
             time.sleep(backoff.next())
 
     def _member(self, sid: int) -> Member[Config]:

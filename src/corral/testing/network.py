@@ -20,7 +20,7 @@ from corral.system.net.listeners import close_listeners, listen
 from corral.system.polling import loop_backoff
 from corral.system.program import run_on_fast_loop
 from corral.testing.errors import StartError
-from corral.testing.in_thread import RESPONSE_TIMEOUT_S
+from corral.testing.in_thread import response_timeout_s
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -55,14 +55,14 @@ class Network:
         work = self._carry_all(ports, opened)
         self._thread = threading.Thread(target=run_on_fast_loop, args=(work,), name="corral-test-network", daemon=True)
         self._thread.start()
-        return opened.result(RESPONSE_TIMEOUT_S)
+        return opened.result(response_timeout_s())
 
     def close(self) -> None:
         """Close all connections."""
         thread, self._thread = self._thread, None
         if thread is not None and thread.is_alive():
             self._loop.call_soon_threadsafe(self._ended.set)
-            thread.join(RESPONSE_TIMEOUT_S)
+            thread.join(response_timeout_s())
 
     def partition(self, groups: Iterable[frozenset[int]], members: Iterable[int]) -> None:
         """Allow connections only between members of the same group. Members without a group are one more group."""
@@ -80,7 +80,7 @@ class Network:
             self._changed.set()
             self._changed = asyncio.Event()
 
-        asyncio.run_coroutine_threadsafe(change(), self._loop).result(RESPONSE_TIMEOUT_S)
+        asyncio.run_coroutine_threadsafe(change(), self._loop).result(response_timeout_s())
 
     # The thread
 

@@ -18,7 +18,7 @@ from corral.system.settings.errors import ConfigError
 from corral.testing import dependents
 from corral.testing.errors import ServerError, StartError
 from corral.testing.in_child import ChildBackend
-from corral.testing.in_thread import ThreadBackend
+from corral.testing.in_thread import ThreadBackend, response_timeout_s
 from corral.testing.ports import hold_free_port
 
 if TYPE_CHECKING:
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
 __all__ = ["RegistryUrl", "SchemaRegistry"]
 
 _HOST: Final = "127.0.0.1"
-_START_S: Final = 60.0
 
 
 class RegistryUrl(str):
@@ -122,7 +121,7 @@ class _Program(RegistryProgram):
 
     async def start(self) -> None:
         try:
-            async with asyncio.timeout(_START_S):
+            async with asyncio.timeout(2 * response_timeout_s()):
                 await super().start()
         except (ConfigError, TimeoutError) as error:
             raise StartError(f"the registry cannot start: {str(error) or 'no broker responds'}") from None

@@ -7,6 +7,7 @@ import contextlib
 import shutil
 from typing import TYPE_CHECKING, Self
 
+from corral.kafka.metadata.znodes import CLUSTER_ID
 from corral.kafka.server.config import read
 from corral.testing.kafka.node_program import NodeProgram
 from corral.testing.ports import hold_free_port
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from corral.kafka.server.config import BrokerConfig
+    from corral.zookeeper.quorum.peer import Peer
 
 HOST = "127.0.0.1"
 AUTHORIZER = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
@@ -61,8 +63,9 @@ class Nodes:
             f"listeners={','.join(listeners[role] for role in roles.split(','))}",
             "controller.listener.names=CONTROLLER",
             f"log.dirs={self.data(node_id)}",
-            # A busy machine must not cause elections.
+            # A busy machine must not cause elections, or end sessions.
             "controller.quorum.fetch.timeout.ms=30000",
+            "broker.session.timeout.ms=30000",
         )
         self.path(node_id).write_text("\n".join((*own, *lines, "")))
         return self.path(node_id)
@@ -71,10 +74,16 @@ class Nodes:
         return read(self.path(node_id)).config
 
     async def start(self, *ids: int, waits: bool = True) -> None:
-        """Raises what a start raises."""
+        """With ``waits``, return when each controller has the cluster's metadata. Raises what a start raises.
+
+        A node's own start ends as soon as any majority serves it. Its controller may not have joined by then, and after
+        a fault it would count as one that has lost its data.
+        """
         programs = {n: NodeProgram(self.config(n), LIMIT_S if waits else 0) for n in ids}
         self.running |= programs
         await asyncio.gather(*(program.start() for program in programs.values()))
+        if waits:
+            await self.until_served(*(n for n in ids if programs[n].settings.is_controller))
 
     async def stop(self, *ids: int) -> None:
         for node_id in ids:
@@ -85,8 +94,12 @@ class Nodes:
         shutil.rmtree(self.data(node_id))
 
     async def until_served(self, *ids: int) -> None:
-        """Wait until these controllers lead or follow."""
-        await until(lambda: all((peer := self.running[n].peer) and peer.leader is not None for n in ids))
+        """Wait until these controllers lead or follow, and know their cluster. By then their epochs are on disk."""
+
+        def is_served(peer: Peer | None) -> bool:
+            return peer is not None and peer.leader is not None and CLUSTER_ID.encode() in peer.history.tree.nodes
+
+        await until(lambda: all(is_served(self.running[n].peer) for n in ids))
 
     def __enter__(self) -> Self:
         return self

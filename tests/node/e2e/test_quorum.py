@@ -61,7 +61,6 @@ def lose_a_disk(tmp_path: Path, *, accepts_loss: bool) -> None:
             for node_id in nodes.controllers:
                 nodes.write(node_id, nodes.voters(0, 256, 3000))
             await nodes.start(0, 256, 3000)
-            await nodes.until_served(3000)
             await nodes.stop(3000)
             await put(nodes, 0, "/committed")
             await nodes.lose_disk(0)

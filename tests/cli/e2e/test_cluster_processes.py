@@ -18,6 +18,7 @@ from corral.jute.ops import OpCode
 from corral.sync import connect
 from corral.zookeeper.server.config import load
 from corral.zookeeper.server.sessions import session_password
+from tests.support.cli.timeouts import lengthen_timeouts
 from tests.support.interop.peers import free_base_port
 from tests.support.waiting import wait_until
 from tests.support.zookeeper import raw
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.slow
 
-PATIENCE_S = 60.0
+PATIENCE_S = 120.0
 
 
 def run(*arguments: str | Path) -> Result:
@@ -40,6 +41,7 @@ def directory(tmp_path: Path) -> Iterator[Path]:
     """Of a cluster of three brokers, which is stopped at the end."""
     directory = tmp_path / "cluster"
     assert run("cluster", "init", directory, "--servers", "1", "--base-port", free_base_port()).exit_code == 0
+    lengthen_timeouts(directory)
     yield directory
     assert run("cluster", "stop", directory).exit_code == 0
 
@@ -83,17 +85,18 @@ def test_nodes_restart_in_turn_although_a_controller_hangs(tmp_path: Path) -> No
     assert run("cluster", "init", target, "--kraft", "--base-port", free_base_port()).exit_code == 0
     first, second, third = (target / "brokers" / str(number) for number in (1, 2, 3))
     servers = addresses(target)
+
+    def wait_for(text: str, *arguments: str | Path) -> None:
+        """With these timeouts, a single probe can fail because the host stalls."""
+        wait_until(lambda: text in run(*arguments).output, text, PATIENCE_S)
+
     try:
         assert run("start", first).exit_code == 0
-        assert "has not joined its cluster" in run("status", first).output
-        assert "the broker runs, but serves no clients" in run("doctor", first).output
+        wait_for("has not joined its cluster", "status", first)
+        wait_for("the broker runs, but serves no clients", "doctor", first)
         assert run("cluster", "start", target).exit_code == 0
         assert run("topic", "create", "t", "-p", 3, "-r", 3, "-b", servers).exit_code == 0
         assert run("safe-to-stop", first, "--wait", PATIENCE_S).output == "Safe to stop.\n"
-
-        def wait_for(text: str, *arguments: str | Path) -> None:
-            wait_until(lambda: text in run(*arguments).output, text, PATIENCE_S)
-
         wait_for("3 of 3 in sync", "status", first)
         parent = (third / "data" / "corral-broker.pid").read_text().strip()
         child = int(subprocess.check_output(["pgrep", "-P", parent]))

@@ -19,6 +19,7 @@ from corral.cli.main import corral as command
 from corral.testing import Server
 from corral.zookeeper.server.config import load
 from tests.support.cli.recommendations import follow, message_of
+from tests.support.cli.timeouts import lengthen_timeouts
 from tests.support.interop.peers import free_base_port
 from tests.support.waiting import wait_until
 
@@ -34,6 +35,7 @@ def directory(tmp_path: Path) -> Iterator[Path]:
     """Of an ensemble of three and an observer, which is stopped at the end."""
     directory = tmp_path / "ensemble"
     assert run("ensemble", "init", directory, "--observers", "1", "--base-port", free_base_port()).exit_code == 0
+    lengthen_timeouts(directory)
     yield directory
     assert run("ensemble", "stop", directory).exit_code == 0
 

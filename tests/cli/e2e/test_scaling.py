@@ -9,6 +9,7 @@ from click.testing import CliRunner
 
 from corral.cli.main import corral
 from tests.support.cli.recommendations import follow, message_of
+from tests.support.cli.timeouts import lengthen_timeouts
 from tests.support.ports import free_base_port
 from tests.support.waiting import wait_until
 
@@ -43,6 +44,7 @@ def test_a_broker_is_added_filled_and_removed(kind, tmp_path, monkeypatch):
         on, admin = "--on 127.0.0.1", "shop-admin.properties"
     client = f"--command-config {admin}" if kind else "-b shop"
     written = run(f"cluster init shop --brokers 1 --servers 1 --base-port {free_base_port()} {kind}")
+    lengthen_timeouts(tmp_path)
     try:
         follow(written.output, "cluster start", *remote)
         run(f"topic create t --partitions 4 {client}")

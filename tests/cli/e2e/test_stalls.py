@@ -28,7 +28,9 @@ def run(broker, line, status=0):
 
 
 def open_transaction(broker, name):
-    producer = Producer({"bootstrap.servers": broker.address, "transactional.id": name, "log_level": 0})
+    # The coordinator must not abort it, however long the test takes.
+    settings = {"transactional.id": name, "transaction.timeout.ms": 900_000}
+    producer = Producer({"bootstrap.servers": broker.address, "log_level": 0, **settings})
     producer.init_transactions(LIMIT_S)
     producer.begin_transaction()
     producer.produce("orders", name.encode())

@@ -9,6 +9,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from corral.cli.main import corral
+from tests.support.cli.timeouts import lengthen_timeouts
 from tests.support.interop.peers import LOOPBACK, free_base_port
 from tests.support.interop.ssh_server import REMOTE_COMMAND, SshServer
 
@@ -79,6 +80,7 @@ def test_secured_nodes(tmp_path: Path, monkeypatch) -> None:
         assert "exists already" in run("init", "other", "--kraft", "--secure", *given).output
         aside.rename(properties)
         assert not list(tmp_path.glob("other*admin*"))
+        lengthen_timeouts(tmp_path)
         try:
             result = run("start", "hosts", *remote)
             assert result.exit_code == 0, result.output

@@ -13,6 +13,7 @@ from click.testing import CliRunner, Result
 
 import corral
 from corral.cli.main import corral as command
+from tests.support.cli.timeouts import lengthen_timeouts
 from tests.support.interop.peers import LOOPBACK, free_base_port
 from tests.support.interop.ssh_server import REMOTE_COMMAND, SshServer, loopback_addresses
 
@@ -35,6 +36,7 @@ def directory(tmp_path: Path) -> Iterator[Path]:
     """Of three configurations; servers that still run at the end are stopped."""
     directory = tmp_path / "it's three"
     assert run("init", directory, "--servers", "3", "--base-port", free_base_port()).exit_code == 0
+    lengthen_timeouts(directory)
     yield directory
     assert run("stop", directory).exit_code == 0
 

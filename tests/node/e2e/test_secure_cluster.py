@@ -13,6 +13,7 @@ import pytest
 from corral.console.detection import is_for_brokers
 from corral.kafka.client.properties import read_client_properties
 from corral.ops.cluster_names import find_addresses
+from tests.support.cli.timeouts import lengthen_timeouts
 from tests.support.interop.peers import free_base_port
 from tests.support.paths import REPOSITORY
 from tests.support.waiting import LIMIT_S
@@ -35,6 +36,7 @@ def test_the_page_leads_to_a_secured_cluster(tmp_path):
 
     (init, _), *steps, (stop, _) = COMMAND.findall(PAGE)
     servers = re.search(r"Connect: +(\S+)", run(init.replace("9092", free_base_port())).stdout)[1]
+    lengthen_timeouts(tmp_path)
 
     def localize(text):
         return re.sub(r"(127\.0\.0\.1:909\d,?)+", servers, text)

@@ -97,6 +97,7 @@ def node(directory, node_id, roles, listeners, voters):
         "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
         "KAFKA_CONTROLLER_QUORUM_VOTERS": ",".join(f"{voter}@127.0.0.1:{port}" for voter, port in voters.items()),
         "KAFKA_CONTROLLER_QUORUM_FETCH_TIMEOUT_MS": "30000",
+        "KAFKA_BROKER_SESSION_TIMEOUT_MS": "30000",
         "KAFKA_LOG_DIRS": str(directory / str(node_id)),
         "KAFKA_ADMIN_SERVER_PORT": str(free_port()),
         "KAFKA_ADMIN_SERVER_ADDRESS": "127.0.0.1",

@@ -11,6 +11,7 @@ import pytest
 
 from corral.system.http.client import fetch
 from tests.support.kafka.broker_output import port_in
+from tests.support.waiting import PATIENT_BROKERS, PATIENT_MEMBERS
 
 pytestmark = pytest.mark.slow
 
@@ -45,21 +46,24 @@ def refuse(event, arguments):
 sys.addaudithook(refuse)
 resource.setrlimit(resource.RLIMIT_NOFILE, (256, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
 """
-USE_FIXTURES = """
+USE_FIXTURES = f"""
 import corral.sync
 from confluent_kafka import Consumer, Producer
 from corral.testing import Cluster, Ensemble
 
-with Ensemble(3) as ensemble, corral.sync.connect(ensemble.address) as client:
+with (
+    Ensemble(3, properties={PATIENT_MEMBERS}) as ensemble,
+    corral.sync.connect(ensemble.address, session_timeout=60, connect_timeout=120) as client,
+):
     client.create("/a", b"")
-with Cluster(3) as cluster:
+with Cluster(3, properties={PATIENT_BROKERS}) as cluster:
     cluster.create_topic("t", 3)
-    producer = Producer({"bootstrap.servers": cluster.address, "transactional.id": "p", "compression.type": "zstd"})
+    producer = Producer({{"bootstrap.servers": cluster.address, "transactional.id": "p", "compression.type": "zstd"}})
     producer.init_transactions(120)
     producer.begin_transaction()
     producer.produce("t", bytes(1000))
     producer.commit_transaction(120)
-    consumer = Consumer({"bootstrap.servers": cluster.address, "group.id": "g", "auto.offset.reset": "earliest"})
+    consumer = Consumer({{"bootstrap.servers": cluster.address, "group.id": "g", "auto.offset.reset": "earliest"}})
     consumer.subscribe(["t"])
     assert consumer.poll(120).value() == bytes(1000)
     consumer.close()

@@ -11,6 +11,7 @@ import pytest
 
 from tests.support.interop.kazoo_clients import ClientFactory
 from tests.support.interop.peers import SERVERS, Server, missing_peers
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -18,6 +19,8 @@ if TYPE_CHECKING:
     from kazoo.client import KazooClient
 
 HERE: Final = Path(__file__).resolve().parent
+TIMEOUT_S: Final = 3 * OUTSIDE_LIMIT_S
+"""Of each test here that names none. The first test of a file also starts its servers."""
 LONG: Final = re.compile("applications|broker|crosscheck|datadir|ensembles|image|install|kafka|spark")
 """Files that begin first, so that several processes end at about the same time."""
 LONG_ELSEWHERE: Final = re.compile(
@@ -37,6 +40,8 @@ CONTROLLED: Final = frozenset(
 def pytest_itemcollected(item: pytest.Item) -> None:
     """pytest calls this only for the tests of this folder."""
     item.add_marker(pytest.mark.interop)
+    if item.get_closest_marker("timeout") is None:
+        item.add_marker(pytest.mark.timeout(TIMEOUT_S))
     if _is_control(item):
         item.add_marker(pytest.mark.control)
 

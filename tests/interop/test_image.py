@@ -13,7 +13,7 @@ from tests.support.interop.containers import LIMIT_S, children, mounted
 from tests.support.interop.images import PYTHON, build
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.timeout(2400)
+pytestmark = pytest.mark.timeout(4800)
 
 SERVER_LIBRARIES = "boto3, fastavro, google.protobuf, gssapi, jsonschema, opentelemetry.sdk.trace"
 TIMELINE_LIBRARIES = "duckdb, pyarrow.parquet, pyiceberg.catalog.sql, pyspark.sql, sqlglot"

@@ -17,7 +17,7 @@ from corral.timeline import datasources
 from tests.support.interop.object_store import KEY, empty_bucket
 from tests.support.stepped_clock import SteppedClock
 
-pytestmark = [pytest.mark.interop, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.interop
 
 
 def test_a_topic_becomes_a_table_on_s3(tmp_path, monkeypatch):

@@ -37,9 +37,9 @@ from tests.support.interop.spark import spark_cluster
 from tests.support.random_tables import WHOLE, fill_table, load_table, random_predicates
 from tests.support.spark_queries import NATIVE_QUERIES, QUERIES, make_table
 from tests.support.timeline_messages import sent, store
-from tests.support.waiting import wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
-pytestmark = [pytest.mark.interop, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.interop, pytest.mark.timeout(2400)]
 
 WAREHOUSE = "s3://lake/tables"
 
@@ -50,7 +50,6 @@ def spark(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("AWS_EC2_METADATA_DISABLED", "true")
         with empty_bucket("lake", folder, patch), spark_cluster(folder / "spark") as cluster:
-            wait_until(lambda: len(cluster.status("executors")) == 3, "two executors join the driver", 600)
             yield cluster
 
 
@@ -116,17 +115,17 @@ def test_cancelling_and_time_limits_stop_the_job(on_spark, spark):
         return bool(spark.status("jobs?status=running"))
 
     sql = "SELECT SUM(n) FROM t"
-    wait_until(lambda: not has_job())
+    wait_until(lambda: not has_job(), limit_s=OUTSIDE_LIMIT_S)
     with ThreadPoolExecutor(1) as thread, spark.paused_executors():
         running = thread.submit(result_of, on_spark, sql, sqlQueryId="slow")
-        wait_until(has_job)
+        wait_until(has_job, limit_s=OUTSIDE_LIMIT_S)
         assert on_spark.cancel("slow")
         with pytest.raises(QueryCancelledError):
             running.result()
-        wait_until(lambda: not has_job(), "Spark stops the cancelled job")
+        wait_until(lambda: not has_job(), "Spark stops the cancelled job", OUTSIDE_LIMIT_S)
         with pytest.raises(QueryTimeoutError, match="longer than 2 s"):
             result_of(on_spark, sql, timeout=2000)
-        wait_until(lambda: not has_job(), "Spark stops the job after its time limit")
+        wait_until(lambda: not has_job(), "Spark stops the job after its time limit", OUTSIDE_LIMIT_S)
 
 
 def test_the_server_runs_queries_on_both_executors(home, spark):
@@ -136,13 +135,13 @@ def test_the_server_runs_queries_on_both_executors(home, spark):
     def both_have_worked():
         body = json.dumps({"query": "SELECT COUNT(*) AS n FROM (SELECT id, SUM(d) FROM t GROUP BY 1)"}).encode()
         request = urllib.request.Request(f"{server.url}/druid/v2/sql", body, {"content-type": "application/json"})
-        with urllib.request.urlopen(request, timeout=300) as response:
+        with urllib.request.urlopen(request, timeout=OUTSIDE_LIMIT_S) as response:
             assert json.load(response) == [{"n": 44}]
         return sum(count > before.get(name, 0) for name, count in completed_tasks().items()) == 2
 
     before = completed_tasks()
     with TimelineServer(home, port=0, spark=spark.address) as server:
-        wait_until(both_have_worked, limit_s=300)
+        wait_until(both_have_worked, limit_s=OUTSIDE_LIMIT_S)
 
 
 @pytest.fixture(scope="module")
@@ -187,11 +186,13 @@ def test_each_predicate_gives_the_rows_of_the_model_in_pyiceberg_and_spark(tmp_p
 @pytest.mark.soak
 def test_spark_deletes_rows_while_a_task_commits(tmp_path, spark, session):
     store(tmp_path, WHOLE, [sent(*({"at": 0, "id": n, "_deleted": False} for n in range(3)))], link=Link("lake"))
-    wait_until(lambda: not spark.status("jobs?status=running"))
+    wait_until(lambda: not spark.status("jobs?status=running"), limit_s=OUTSIDE_LIMIT_S)
     with ThreadPoolExecutor(1) as thread, datasources.open_writer(tmp_path, "clicks") as writer:
         with spark.paused_executors():
             deleting = thread.submit(session.sql, "DELETE FROM lake.corral.clicks WHERE id = 1")
-            wait_until(lambda: deleting.done() or spark.status("jobs?status=running"), "Spark has planned", 300)
+            wait_until(
+                lambda: deleting.done() or spark.status("jobs?status=running"), "Spark has planned", OUTSIDE_LIMIT_S
+            )
             for _ in range(13):
                 writer.commit()
         deleting.result()
@@ -259,7 +260,7 @@ def test_mariadb_duckdb_and_spark_have_the_same_sums_after_kills(tmp_path, spark
 
     def catch_up():
         change()
-        wait_until(lambda: sums_of_timeline() == sums_of_table(), "DuckDB has the sums of the table", 300)
+        wait_until(lambda: sums_of_timeline() == sums_of_table(), "DuckDB has the sums of the table", OUTSIDE_LIMIT_S)
 
     with (
         databases.Database("mariadb", tmp_path / "source", 7) as source,

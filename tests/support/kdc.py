@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 from tests.support.interop.peers import DEBIAN
-from tests.support.waiting import wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -44,7 +44,7 @@ class Kdc:
             env={**os.environ, **self.environment},
             check=True,
             capture_output=True,
-            timeout=60,
+            timeout=OUTSIDE_LIMIT_S,
         )
 
     def keytab(self, principal: str) -> Path:
@@ -81,14 +81,14 @@ def running_kdc(directory: Path, port: int) -> Iterator[Kdc]:
 
     def grants_a_ticket() -> bool:
         assert process.poll() is None, log.read_text()
-        return subprocess.run(login, check=False, timeout=60).returncode == 0
+        return subprocess.run(login, check=False, timeout=OUTSIDE_LIMIT_S).returncode == 0
 
     try:
         wait_until(grants_a_ticket, "the KDC grants a ticket")
         yield kdc
     finally:
         process.terminate()
-        process.wait(60)
+        process.wait(OUTSIDE_LIMIT_S)
         for name, text in before.items():
             if text is None:
                 del os.environ[name]

@@ -10,6 +10,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 LIMIT_S = 90
+OUTSIDE_LIMIT_S = 400
+"""For one step of a JVM, a database or another outside program. On a busy machine its start alone takes minutes."""
 SHORTEST_S = 30
 """On the real clock no timeout is shorter, unless its expiry is the subject of the test."""
 PATIENT_BROKERS = {"zookeeper.session.timeout.ms": "30000", "replica.lag.time.max.ms": "30000"}

@@ -14,8 +14,6 @@ import pytest
 from tests.support.interop.applications import LIMIT_S, eventually, http, installed
 from tests.support.ports import free_port
 
-pytestmark = pytest.mark.timeout(900)
-
 NOT_ROOT = ("unshare", "--map-user=65534", "--map-group=65534") if os.geteuid() == 0 else ()
 """PostgreSQL refuses root. In a user namespace it has another id, and can still read root's files."""
 

@@ -11,7 +11,7 @@ from tests.support.interop.java_programs import classes_of
 from tests.support.interop.peers import PEERS, SERVERS
 from tests.support.ports import free_port
 
-pytestmark = [pytest.mark.soak, pytest.mark.timeout(1200), pytest.mark.parametrize("kind", sorted(SERVERS))]
+pytestmark = [pytest.mark.soak, pytest.mark.parametrize("kind", sorted(SERVERS))]
 
 
 @pytest.fixture

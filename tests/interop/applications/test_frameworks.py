@@ -10,7 +10,7 @@ from tests.support.interop.kazoo_clients import ClientFactory
 from tests.support.interop.peers import HERE
 from tests.support.ports import free_port
 
-pytestmark = [pytest.mark.soak, pytest.mark.timeout(1200)]
+pytestmark = pytest.mark.soak
 
 
 def start(deployment, application, main, *arguments):

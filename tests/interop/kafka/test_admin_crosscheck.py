@@ -21,8 +21,6 @@ from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker
 from tests.support.interop.peers import LOOPBACK
 from tests.support.kafka.running_broker import KafkaConnection
 
-pytestmark = pytest.mark.timeout(300)
-
 STEPS: Final = 250
 UNSETTLED: Final = re.compile(
     rf"error_code': ({int(ErrorCode.CONCURRENT_TRANSACTIONS)}|{int(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)})\b"

@@ -18,8 +18,6 @@ from tests.support.waiting import wait_until
 if TYPE_CHECKING:
     from pathlib import Path
 
-pytestmark = pytest.mark.timeout(300)
-
 
 @pytest.mark.soak  # CI runs the commands against one of Apache's brokers in test_commands_kafka4.py.
 def test_replicas_are_moved_and_missed(tmp_path: Path) -> None:

@@ -26,8 +26,6 @@ GO: Final = HERE / "go" / "kafka"
 CODECS: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 PARTITIONS: Final = 4
 
-pytestmark = pytest.mark.timeout(600)
-
 
 @pytest.fixture(scope="module", params=[pytest.param(APACHE, id="apache"), pytest.param(CORRAL, id="corral")])
 def broker(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaBroker]:

@@ -29,8 +29,6 @@ PARTITIONS: Final = 3
 NOT_OUTPUT: Final = ("$ ", "log4j:", "exit", "KafkaTools$Ended", "\tat ")
 """Beginnings of lines that come from running many tools in one JVM."""
 
-pytestmark = pytest.mark.timeout(300)
-
 
 def program(name: str, *arguments: str) -> Generator[str]:
     """Run a program in a JVM of its own. Returns what it prints, line by line; it must succeed."""

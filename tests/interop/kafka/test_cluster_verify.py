@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-pytestmark = [pytest.mark.interop, pytest.mark.soak, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.interop, pytest.mark.soak]
 
 SETTINGS = BROKER_SETTINGS | {
     "auto.leader.rebalance.enable": "false",

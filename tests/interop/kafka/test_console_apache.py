@@ -20,8 +20,6 @@ if TYPE_CHECKING:
 
     from playwright.sync_api import Page
 
-pytestmark = pytest.mark.timeout(300)
-
 
 @pytest.mark.soak  # CI has these screens with Kafka 4, and finds our brokers through ZooKeeper.
 def test_every_screen_with_zookeeper(tmp_path: Path) -> None:

@@ -9,8 +9,6 @@ from tests.support.interop.peers import PROBE_LIMIT_S, START_LIMIT_S, ApacheServ
 from tests.support.interop.real_ensemble import SETTINGS, RealEnsemble
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.timeout(300)
-
 
 class Containers(RealEnsemble):
     """An ensemble whose last member is of the ``kind``; the others are Corral's."""

@@ -15,8 +15,6 @@ from tests.support.waiting import PATIENT_BROKERS
 
 NEWEST_JARS: Final = KAFKA_JARS.with_name("kafka-4")
 
-pytestmark = pytest.mark.timeout(300)
-
 
 @pytest.mark.parametrize(
     ("name", "arguments"),

@@ -20,8 +20,7 @@ from tests.support.interop.peers import LOOPBACK
 from tests.support.kafka.batch_requests import look_up, outcomes, request_of
 from tests.support.kafka.odd_batches import CASES, NOW_MS, packed, record
 from tests.support.kafka.running_broker import KafkaConnection, fetch_request
-
-pytestmark = pytest.mark.timeout(300)
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 TOPICS: Final = ("plain", "compacted", "stamped", "small")
 ANY = -1
@@ -234,7 +233,7 @@ def test_odd_batches_and_requests_agree(brokers: tuple[KafkaBroker, KafkaBroker]
         seen: dict[str, Any] = {}
         async with await connect(broker) as client:
             await client.create_topic("t")
-            async with asyncio.timeout(120):
+            async with asyncio.timeout(OUTSIDE_LIMIT_S):
                 while (await client.fetch("t")).error_code:
                     await asyncio.sleep(0.05)
             orphan = packed(record(0), attributes=TRANSACTIONAL, producer_id=5, producer_epoch=0, base_sequence=0)

@@ -28,7 +28,7 @@ from tests.support.interop.java_programs import compiled
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker
 from tests.support.interop.peers import KAFKA_JARS
 from tests.support.kafka.running_broker import KafkaConnection
-from tests.support.waiting import wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -158,7 +158,9 @@ def test_tokens(tmp_path: Path) -> None:
             found, token = run(use, broker, token)
             java = compiled("KafkaLogins", KAFKA_JARS)
             arguments = ["TOKEN", token[0], base64.b64encode(token[1]).decode()]
-            done = subprocess.run([*java, broker.address, *arguments], check=True, capture_output=True, timeout=120)
+            done = subprocess.run(
+                [*java, broker.address, *arguments], check=True, capture_output=True, timeout=OUTSIDE_LIMIT_S
+            )
             assert done.stdout == b"logged in\n"
             broker.end(signal.SIGTERM)
             broker.command = APACHE

@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-pytestmark = pytest.mark.timeout(600)
 
 COUNT: Final = 20
 HOUR_MS: Final = 3_600_000

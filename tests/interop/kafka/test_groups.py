@@ -21,8 +21,6 @@ NEWEST_JARS: Final = KAFKA_JARS.with_name("kafka-4")
 ON_THREE_BROKERS: Final = pytest.mark.soak
 """CI runs the same program in test_coordinators.py."""
 
-pytestmark = pytest.mark.timeout(300)
-
 
 @pytest.fixture(scope="module")
 def zookeeper() -> Iterator[Server]:

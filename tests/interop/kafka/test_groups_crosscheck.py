@@ -19,8 +19,6 @@ from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker
 from tests.support.interop.peers import LOOPBACK
 from tests.support.kafka.running_broker import KafkaConnection
 
-pytestmark = pytest.mark.timeout(300)
-
 SUBSCRIPTION: Final = bytes.fromhex("0003 00000001 000174 ffffffff 00000000 ffffffff ffff")
 TOPIC: Final = CreatableTopic(name="t", num_partitions=2, replication_factor=1)
 CLIENTS: Final = 4

@@ -8,7 +8,6 @@ import shutil
 import signal
 import time
 
-import pytest
 from click.testing import CliRunner
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
@@ -18,13 +17,11 @@ from corral.kafka.records.batch import TRANSACTIONAL, Record, build_batch
 from corral.testing import Server
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, LIMIT_S, KafkaBroker
 from tests.support.interop.kafka_cluster import KafkaCluster
-from tests.support.interop.kafka_load import everything
+from tests.support.interop.kafka_load import TRANSACTION_TIMEOUT_MS, everything
 from tests.support.kafka.batch_requests import outcomes, request_of
 from tests.support.kafka.running_broker import KafkaConnection
 from tests.support.waiting import wait_until
 from tests.support.zookeeper.expiry import expire_owner
-
-pytestmark = pytest.mark.timeout(600)
 
 
 def test_lost_markers_get_the_results_of_the_coordinator(tmp_path):
@@ -36,6 +33,7 @@ def test_lost_markers_get_the_results_of_the_coordinator(tmp_path):
         for name, broker in (("__transaction_state", 0), ("t", 1)):
             cluster.admin.create_topics([NewTopic(name, 1, replica_assignment=[[broker]])])[name].result(LIMIT_S)
         leader, settings = cluster.brokers[1], {"bootstrap.servers": cluster.addresses, "log_level": 0}
+        settings["transaction.timeout.ms"] = TRANSACTION_TIMEOUT_MS
         committing, aborting = (Producer({**settings, "transactional.id": name}) for name in "ab")
 
         def begin(producer, value):

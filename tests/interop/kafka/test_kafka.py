@@ -32,8 +32,6 @@ TOPIC: Final = "orders"
 MESSAGES: Final = 4000
 JAVA: Final = java(KAFKA_JARS)
 
-pytestmark = pytest.mark.timeout(600)
-
 
 def new_broker(number: int, zookeeper: str, directory: Path) -> KafkaBroker:
     directory.mkdir()

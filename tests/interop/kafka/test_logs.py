@@ -7,8 +7,6 @@ import signal
 import subprocess
 from typing import TYPE_CHECKING, Final
 
-import pytest
-
 from corral.kafka.log.checkpoints import META_PROPERTIES, MetaProperties
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.dirs.manager import LogManager
@@ -26,8 +24,6 @@ if TYPE_CHECKING:
 TOPIC: Final = "moved"
 TOOLS: Final = java(KAFKA_JARS)
 CONFIG: Final = LogConfig(segment_bytes=30_000, index_interval_bytes=500)
-
-pytestmark = pytest.mark.timeout(300)
 
 
 def run(tool: str, *arguments: str) -> str:

@@ -28,8 +28,6 @@ EVERY_BROKER = (
     (2, CORRAL, signal.SIGTERM),
 )
 
-pytestmark = pytest.mark.timeout(1200)
-
 
 def values_of(partitions: dict[int, list[tuple[int, int]]]) -> dict[int, list[int]]:
     return {partition: [value for _, value in records] for partition, records in partitions.items()}

@@ -19,13 +19,13 @@ from corral.testing import Broker, Server
 from tests.support.interop.object_store import KEY, empty_bucket
 from tests.support.interop.peers import KAFKA_JARS, java
 from tests.support.kafka.tiered_cluster import between, tiered_cluster
-from tests.support.waiting import until, wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, until, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-pytestmark = [pytest.mark.interop, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.interop
 
 VALUES = [b"%d " % number + bytes([97 + number % 26]) * 10_000 for number in range(2_000)]
 SEGMENT_BYTES = 18_000_000
@@ -54,7 +54,11 @@ def test_clients_read_from_an_object_store(tmp_path: Path, bucket: str) -> None:
         for value in VALUES:
             producer.produce("t", value)
         assert not producer.flush(60)
-        wait_until(lambda: len(list(tmp_path.glob("broker/**/t-0/*.log"))) == 1, "old segments are in the store", 60)
+        wait_until(
+            lambda: len(list(tmp_path.glob("broker/**/t-0/*.log"))) == 1,
+            "old segments are in the store",
+            OUTSIDE_LIMIT_S,
+        )
         consumer = Consumer({"bootstrap.servers": broker.address, "group.id": "g", "auto.offset.reset": "error"})
         consumer.assign([TopicPartition("t", 0, 0)])
         found: list[bytes] = []
@@ -67,7 +71,9 @@ def test_clients_read_from_an_object_store(tmp_path: Path, bucket: str) -> None:
         command = [*java(KAFKA_JARS), "org.apache.kafka.tools.consumer.ConsoleConsumer"]
         options = ["--bootstrap-server", broker.address, "--topic", "t", "--from-beginning"]
         limit = ["--max-messages", str(len(VALUES))]
-        printed = subprocess.run([*command, *options, *limit], capture_output=True, check=True, timeout=120).stdout
+        printed = subprocess.run(
+            [*command, *options, *limit], capture_output=True, check=True, timeout=OUTSIDE_LIMIT_S
+        ).stdout
         assert printed.splitlines() == VALUES
         admin = AdminClient({"bootstrap.servers": broker.address})
         admin.delete_topics(["t"])["t"].result()

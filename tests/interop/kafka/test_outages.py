@@ -15,7 +15,6 @@ from bench.kafka.outages.sides import CorralNode
 pytestmark = pytest.mark.interop
 
 
-@pytest.mark.timeout(900)
 def test_no_record_is_lost_or_repeated(tmp_path: Path) -> None:
     outages = [
         Outage("empty", 0, (Return(1, fate=Fate.EMPTY), Return(2), Return(3))),

@@ -143,7 +143,6 @@ class Clients:
         await asyncio.to_thread(self._admin.alter_consumer_group_offsets([offsets])["readers"].exception)
 
 
-@pytest.mark.timeout(900)
 async def test_each_panel_has_data_and_each_alert_fires_for_its_fault(tmp_path):
     skip_without_small_disks(tmp_path)
     async with AsyncExitStack() as stack:

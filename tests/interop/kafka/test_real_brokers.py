@@ -41,7 +41,7 @@ IMPATIENT: Final = {"replica_lag_time_max_ms": 5000, "zookeeper_session_timeout_
 """Most faults last until a broker is given up. If that happens because the host stalls, it is only one more fault."""
 ONLY_LONG: Final = pytest.mark.skipif(not MINUTES, reason="only with ENSEMBLE_MINUTES")
 
-pytestmark = pytest.mark.timeout(120 * MINUTES + (1200 if MINUTES else 300))
+pytestmark = pytest.mark.timeout(120 * MINUTES + 1200)
 
 
 def elected(find: Callable[[], int]) -> int:

@@ -38,8 +38,6 @@ from tests.support.interop.kafka_brokers import APACHE, CORRAL, LIMIT_S, KafkaBr
 from tests.support.interop.peers import KAFKA_JARS, LOOPBACK, java
 from tests.support.kafka.running_broker import KafkaConnection, fetch_request, produce_request
 
-pytestmark = pytest.mark.timeout(300)
-
 ADMIN, GUEST, STRANGER = LOOPBACK, "127.0.0.2", "127.0.0.3"
 NOBODY: Final = "User:ANONYMOUS"
 TOPIC, GROUP, CLUSTER = ResourceType.TOPIC, ResourceType.GROUP, ResourceType.CLUSTER

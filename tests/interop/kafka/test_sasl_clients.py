@@ -24,7 +24,7 @@ from tests.support.interop.go_programs import build_go
 from tests.support.interop.java_programs import compiled
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker
 from tests.support.interop.peers import HERE, KAFKA_JARS, LOOPBACK
-from tests.support.waiting import wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -154,7 +154,7 @@ def test_java(broker: KafkaBroker) -> None:
         check=True,
         capture_output=True,
         text=True,
-        timeout=240,
+        timeout=OUTSIDE_LIMIT_S,
     )
     words = {"SaslAuthenticationException": "refused", "UnsupportedSaslMechanismException": "unknown mechanism"}
     found = [words.get(line, line) for line in done.stdout.splitlines()]

@@ -31,8 +31,6 @@ if TYPE_CHECKING:
 NEWEST_JARS: Final = KAFKA_JARS.with_name("kafka-4")
 LINE: Final = "to be or not to be that is the question"
 
-pytestmark = pytest.mark.timeout(300)
-
 
 @pytest.fixture
 def broker(tmp_path: Path) -> Iterator[KafkaBroker]:

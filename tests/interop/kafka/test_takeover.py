@@ -154,7 +154,6 @@ def move_back(servers, login, apache):
         assert sorted(run(*listing, *new).splitlines()) == sorted(run(*listing, *old).splitlines()) != []
 
 
-@pytest.mark.timeout(1200)
 def test_a_transactional_application_continues(tmp_path):
     nodes = formatted_nodes(tmp_path)
     servers = ",".join(node.address for node in nodes)

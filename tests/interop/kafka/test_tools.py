@@ -13,12 +13,12 @@ from corral.testing import Server
 from tests.support.interop.java_programs import compiled
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker
 from tests.support.interop.peers import KAFKA_JARS, LOOPBACK
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-pytestmark = pytest.mark.timeout(300)
 
 TOOLS: Final = "org.apache.kafka.tools"
 TOPICS: Final = f"{TOOLS}.TopicCommand"
@@ -112,7 +112,7 @@ def outputs(program: list[str], broker: KafkaBroker, directory: Path) -> list[st
             commands.append(f"await\t{broker.address}\t0\t{words[-1]}")
     (directory / "commands").write_text("\n".join(commands))
     done = subprocess.run(
-        [*program, "commands"], cwd=directory, capture_output=True, text=True, timeout=200, check=True
+        [*program, "commands"], cwd=directory, capture_output=True, text=True, timeout=OUTSIDE_LIMIT_S, check=True
     )
     text = done.stdout.replace(broker.address, f"{LOOPBACK}:PORT").replace(str(broker.logs), "LOGS")
     for pattern, replacement in _VARIABLE:

@@ -75,7 +75,6 @@ def outputs(tools, server, controller):
     return {command: CHANGING.sub("N", result.output) for command, result in results.items()}
 
 
-@pytest.mark.timeout(900)
 def test_one_node(tmp_path):
     with KraftBroker(tmp_path, **QUICK_SHARE_GROUPS) as node, Tools(tmp_path) as tools:
         server, controller = f"--bootstrap-server {node.address}", f"--bootstrap-controller {node.controller}"

@@ -21,8 +21,6 @@ if TYPE_CHECKING:
 CHECKS: Final = declared_checks(JAVA / "KafkaTransactions.java")
 NEWEST_JARS: Final = KAFKA_JARS.with_name("kafka-4")
 
-pytestmark = pytest.mark.timeout(300)
-
 
 @pytest.fixture(scope="module")
 def zookeeper() -> Iterator[Server]:

@@ -13,6 +13,7 @@ import pytest
 from tests.support.interop.four_letter_words import keys, lines, shape, shapes
 from tests.support.interop.kazoo_clients import ClientFactory, Events
 from tests.support.interop.peers import SERVERS, Server, free_port
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -78,7 +79,7 @@ def answers(tmp_path_factory: pytest.TempPathFactory) -> dict[str, dict[str, str
 
 
 def ask_admin_port(port: int, command: str) -> str:
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}/commands/{command}", timeout=60) as response:
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}/commands/{command}", timeout=OUTSIDE_LIMIT_S) as response:
         assert response.headers["content-type"].partition(";")[0] == "application/json"
         return response.read().decode()
 
@@ -123,7 +124,7 @@ def test_white_list(server_type: type[Server], tmp_path_factory: pytest.TempPath
 
 
 def test_trace_mask(server: Server) -> None:
-    with socket.create_connection(("127.0.0.1", server.port), timeout=60) as connection:
+    with socket.create_connection(("127.0.0.1", server.port), timeout=OUTSIDE_LIMIT_S) as connection:
         connection.sendall(b"stmk" + struct.pack("!q", 258))
         assert connection.makefile().read() == "258"
     assert server.four_letter_word("gtmk") == "258"

@@ -12,6 +12,7 @@ from corral.cli.main import corral as command
 from tests.support.interop.networks import Loopback
 from tests.support.interop.peers import ApacheServer, CorralServer
 from tests.support.interop.real_ensemble import RealEnsemble
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 pytestmark = [pytest.mark.interop, pytest.mark.soak]
 
@@ -21,7 +22,7 @@ def verify(address: str) -> Result:
 
 
 def create(address: str, *paths: str) -> None:
-    with corral.sync.connect(address, connect_timeout=120, session_timeout=40) as zk:
+    with corral.sync.connect(address, connect_timeout=OUTSIDE_LIMIT_S, session_timeout=40) as zk:
         for path in paths:
             zk.create(path, b"x" * 2000, parents=True)
 

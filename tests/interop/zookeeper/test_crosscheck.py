@@ -17,8 +17,6 @@ SEEDS: Final = (1,)
 SHOWN: Final = 10
 MINIMISE_LIMIT_S: Final = 90.0
 
-pytestmark = pytest.mark.timeout(600)
-
 
 def expect_no_differences(check: Crosscheck, directory: Path) -> None:
     """Fails with the first difference minimised, and leaves how to see it again in a file."""

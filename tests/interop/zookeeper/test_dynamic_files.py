@@ -10,11 +10,10 @@ import pytest
 
 import corral
 from corral.zookeeper.quorum.ensemble import parse_ensemble
-from tests.support.interop.dynamic_files import PATIENCE_S, both_kinds
+from tests.support.interop.dynamic_files import both_kinds
 from tests.support.quorum.dynamic_files import only
 from tests.support.quorum.voters import voters
-
-pytestmark = pytest.mark.timeout(2 * PATIENCE_S)
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 
 def version_of(changed: corral.Znode) -> int:
@@ -27,7 +26,7 @@ def test_each_kind_goes_on_from_the_files_of_the_other(tmp_path: Path, first: st
         async with both_kinds(tmp_path, first * 3) as them:
             only(them, 1, 2)
             await them.start(1, 2)
-            async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=40) as zk:
+            async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S) as zk:
                 await zk.persist(lambda: zk.ensure("/w"))
                 await them.start(3)
                 await them.take_part(3)
@@ -73,16 +72,16 @@ def test_a_member_moves_among_members_of_the_other_kind(tmp_path: Path, layout: 
             await them.take_part(1, 2, 3)
             for sid in (1, 2, 3):
                 before = them.ports[sid]
-                async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=40) as zk:
+                async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S) as zk:
                     line = them.move(sid)
                     await zk.persist(partial(change, zk, line))
                 await them.take_part(sid)
-                async with corral.connect(them.hosts(sid), connect_timeout=30) as zk:
+                async with corral.connect(them.hosts(sid), connect_timeout=OUTSIDE_LIMIT_S) as zk:
                     assert line in (await zk.get_config()).data.decode()
                 with pytest.raises(ConnectionRefusedError):
                     await asyncio.open_connection("127.0.0.1", before)
             await them.take_part(1, 2, 3)
-            async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=40) as zk:
+            async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S) as zk:
                 follower = await them.follower()
                 for role, mode in (("observer", "observer"), ("participant", "follower")):
                     await zk.persist(partial(change, zk, them.line(follower, role)))

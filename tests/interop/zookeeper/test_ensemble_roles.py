@@ -16,6 +16,7 @@ from corral.client import WatchEvent
 from tests.support.interop.four_letter_words import keys, lines, shape, shapes
 from tests.support.interop.mixed_ensemble import Mixed, mixed
 from tests.support.interop.peers import four_letter_word
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 ROLES: Final = ("leader", "follower", "observer")
 COMPARED_BY: Final = {
@@ -97,7 +98,7 @@ async def ask_all(directory: Path, kind: str) -> dict[str, dict[str, str]]:
     async with looked_upon(directory, kind) as them, AsyncExitStack() as connections:
         clients = []
         for sid in them.running:
-            opening = corral.connect(them.hosts(sid), session_timeout=30, connect_timeout=60)
+            opening = corral.connect(them.hosts(sid), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S)
             zk = await connections.enter_async_context(opening)
             clients.append(zk)
             await zk.create(f"/ephemeral-{sid}", ephemeral=True)

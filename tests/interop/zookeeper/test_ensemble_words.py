@@ -9,6 +9,7 @@ from pathlib import Path
 import corral
 from tests.support.interop.mixed_ensemble import Mixed, mixed
 from tests.support.interop.peers import four_letter_word
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 SINGLE = re.compile(r"zk_\w+_(ack_latency|learner_handler_qp_\w+|(read|write)_per_namespace)")
 """Figures for each learner or top-level znode, which Apache's servers have as soon as there is traffic."""
@@ -36,7 +37,7 @@ async def look(directory: Path, *order: int) -> dict[tuple[str, str], tuple[dict
         await them.start(first, second)
         await them.leader()
         await them.start(third)
-        async with corral.connect(them.hosts(), connect_timeout=60) as zk:
+        async with corral.connect(them.hosts(), connect_timeout=OUTSIDE_LIMIT_S) as zk:
             await zk.persist(lambda: zk.ensure("/a/b/c"))
             while "down" in {await them.mode(sid) for sid in them.running}:
                 await asyncio.sleep(0.05)

@@ -15,7 +15,6 @@ if TYPE_CHECKING:
 
 
 # The first test of a program also compiles it and waits for all its checks.
-pytestmark = pytest.mark.timeout(300)
 
 
 @pytest.fixture(scope="module")

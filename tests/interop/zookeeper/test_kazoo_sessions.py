@@ -18,7 +18,7 @@ from tests.support.interop.kazoo_clients import (
     open_session,
     shorten_session,
 )
-from tests.support.waiting import wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -135,7 +135,7 @@ def test_lock_passes_on_when_its_holder_expires(
     waiting = client.Lock("/lock", "waiting")
     assert not waiting.acquire(blocking=False)
     let_expire(server, gate, holder)
-    assert waiting.acquire(timeout=90)
+    assert waiting.acquire(timeout=OUTSIDE_LIMIT_S)
     waiting.release()
 
 

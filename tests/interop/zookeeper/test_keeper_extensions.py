@@ -23,7 +23,7 @@ from corral.zookeeper.tree import multi
 from corral.zookeeper.tree.keeper_txns import label
 from tests.support.interop.mixed_ensemble import mixed, trees
 from tests.support.interop.peers import PEERS
-from tests.support.waiting import wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -130,7 +130,7 @@ async def test_apache_reads_the_transactions_and_ends_the_offer_as_a_voter(tmp_p
         await them.serving()
         leader = await them.leader()
         kept, replaced = {1, 2, 3} - {leader}
-        async with corral.connect(them.hosts(kept), session_timeout=30, connect_timeout=60) as zk:
+        async with corral.connect(them.hosts(kept), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S) as zk:
             await zk.ensure("/a/b/c")
             async with zk.transaction() as transaction:
                 transaction.delete_tree("/a/b")

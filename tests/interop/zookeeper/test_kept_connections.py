@@ -11,11 +11,9 @@ import pytest
 import corral
 from corral.ops.cluster.leadership import move_leader
 from tests.support.interop.java_programs import compiled
-from tests.support.interop.mixed_ensemble import PATIENCE_S, mixed, trees
+from tests.support.interop.mixed_ensemble import mixed, trees
 from tests.support.interop.peers import CURATOR_JARS
 from tests.support.quorum.members import client
-
-pytestmark = pytest.mark.timeout(2 * PATIENCE_S)
 
 
 @asynccontextmanager

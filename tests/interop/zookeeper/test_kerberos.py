@@ -13,6 +13,7 @@ from tests.support import kdc
 from tests.support.interop.java_programs import compiled
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker
 from tests.support.interop.peers import APACHE_JARS, HERE, KAFKA_JARS, SERVERS, free_port, java
+from tests.support.waiting import OUTSIDE_LIMIT_S
 from tests.support.zookeeper.kerberos import MODULE, section
 
 if TYPE_CHECKING:
@@ -43,7 +44,7 @@ def test_javas_shell_and_corrals_client(tmp_path: Path, kind: str) -> None:
             flags += ["-Dzookeeper.sasl.client.canonicalize.hostname=false"]
             jvm = [*java(APACHE_JARS, HERE / "java"), *flags]
             command = [*jvm, "org.apache.zookeeper.ZooKeeperMain", "-server", address, "get", "/hers"]
-            done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=120)
+            done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=OUTSIDE_LIMIT_S)
             assert "for alice alone" in done.stdout, done.stdout + done.stderr
 
 
@@ -72,5 +73,5 @@ def test_both_kinds_of_broker_and_javas_client(tmp_path: Path) -> None:
         with brokers[0], brokers[1]:
             for broker in brokers:
                 login = [*compiled("KafkaLogins", KAFKA_JARS, krb5), broker.address, "GSSAPI", "alice", str(alice)]
-                done = subprocess.run(login, check=False, capture_output=True, text=True, timeout=120)
+                done = subprocess.run(login, check=False, capture_output=True, text=True, timeout=OUTSIDE_LIMIT_S)
                 assert done.stdout == "logged in\n", done.stderr

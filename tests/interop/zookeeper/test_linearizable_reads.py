@@ -13,6 +13,7 @@ import corral
 from corral.client import Client, State, UnimplementedError
 from tests.support.interop.mixed_ensemble import Mixed, mixed
 from tests.support.interop.peers import ApacheServer
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 
 async def assert_refused_and_unharmed(zk: Client) -> None:
@@ -75,7 +76,7 @@ def test_leaders_and_followers_of_both_kinds(tmp_path: Path, theirs: str) -> Non
             await them.start(2, 3)
             # Without the third, no round is complete without Apache's follower.
             await _wait_for_mode(them, 3, "leader")
-            async with corral.connect(them.hosts(3), session_timeout=30, connect_timeout=30) as leading:
+            async with corral.connect(them.hosts(3), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S) as leading:
                 await leading.create("/x", b"1")
                 for n in range(100):
                     await leading.set("/x", b"%d" % n)
@@ -83,21 +84,25 @@ def test_leaders_and_followers_of_both_kinds(tmp_path: Path, theirs: str) -> Non
                 await leading.sync(quorum=True)
                 for sid in (2, 3):
                     await asyncio.to_thread(_sync_among_writes, them.hosts(sid))
-                async with corral.connect(them.hosts(2), session_timeout=30, connect_timeout=30) as following:
+                async with corral.connect(
+                    them.hosts(2), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S
+                ) as following:
                     await assert_refused_and_unharmed(following)
                 await them.start(1)
                 await _wait_for_mode(them, 1, "follower")
-                async with corral.connect(them.hosts(1), session_timeout=30, connect_timeout=30) as following:
+                async with corral.connect(
+                    them.hosts(1), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S
+                ) as following:
                     for n in range(100):
                         await leading.set("/x", b"%d" % n)
                         assert (await following.get("/x", linearizable=True)).data == b"%d" % n
                     await following.sync(quorum=True)
-            async with corral.connect(them.hosts(2), session_timeout=30, connect_timeout=30) as following:
+            async with corral.connect(them.hosts(2), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S) as following:
                 # It shall be no further behind than the other, or that one would lead.
                 await following.sync()
             await them.stop(3)
             await _wait_for_mode(them, 2, "leader")
-            async with corral.connect(them.hosts(1), session_timeout=30, connect_timeout=30) as following:
+            async with corral.connect(them.hosts(1), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S) as following:
                 await assert_refused_and_unharmed(following)
             assert not [line for line in them.apaches[2].log.splitlines() if "Got cxid" in line]
 

@@ -16,6 +16,7 @@ import corral
 from corral.client import Session
 from tests.support.interop.mixed_ensemble import Mixed, mixed
 from tests.support.interop.peers import four_letter_word
+from tests.support.waiting import OUTSIDE_LIMIT_S
 from tests.support.zookeeper import raw
 
 LOCAL = {"localSessionsEnabled": "true", "4lw.commands.whitelist": "*"}
@@ -61,7 +62,7 @@ def test_they_own_nothing(tmp_path: Path, kind: str) -> None:
             await lead(them, kind)
             leader = await them.leader()
             for sid in them.running:
-                async with corral.connect(them.hosts(sid), connect_timeout=60) as zk:
+                async with corral.connect(them.hosts(sid), connect_timeout=OUTSIDE_LIMIT_S) as zk:
                     assert await counted(them, sid) == (1, 0)
                     assert zk.session is not None
                     dump = await told(them, sid, "dump")
@@ -120,7 +121,7 @@ def test_they_become_sessions_of_the_ensemble(tmp_path: Path, kind: str) -> None
         async with mixed(tmp_path, kind + kind + other, other, **UPGRADING) as them:
             await lead(them, kind)
             for sid in them.running:
-                async with corral.connect(them.hosts(sid), connect_timeout=60) as zk:
+                async with corral.connect(them.hosts(sid), connect_timeout=OUTSIDE_LIMIT_S) as zk:
                     await zk.sync()
                     assert await counted(them, sid) == (1, 0)
                     assert zk.session is not None

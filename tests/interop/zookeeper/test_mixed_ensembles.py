@@ -11,6 +11,7 @@ import pytest
 import corral
 from corral.client import Client
 from tests.support.interop.mixed_ensemble import mixed, trees
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 
 async def write(zk: Client, random: Random, acknowledged: set[str], number: int) -> None:
@@ -41,7 +42,7 @@ def test_each_leads_in_turn_and_nothing_is_lost(tmp_path: Path, layout: str, lea
         led = set()
         async with mixed(tmp_path, layout) as them:
             await them.start(1, 2, 3)
-            async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=40) as zk:
+            async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S) as zk:
                 await zk.persist(lambda: zk.ensure("/w"))
                 mine = await zk.persist(lambda: zk.create("/mine-", ephemeral=True, sequential=True, protected=True))
                 session = zk.session
@@ -81,11 +82,13 @@ def test_observers_of_the_other_kind(tmp_path: Path, layout: str, observers: str
     async def main() -> None:
         async with mixed(tmp_path, layout, observers) as them:
             await them.start(1, 2, 3)
-            async with corral.connect(them.hosts(1, 2, 3), session_timeout=30, connect_timeout=30) as zk:
+            async with corral.connect(them.hosts(1, 2, 3), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S) as zk:
                 await zk.ensure("/w")
                 await write(zk, Random(1), set(), 50)
                 await them.start(*range(4, 4 + len(observers)))
-                async with corral.connect(them.hosts(4), session_timeout=30, connect_timeout=30) as watching:
+                async with corral.connect(
+                    them.hosts(4), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S
+                ) as watching:
                     assert await them.mode(4) == "observer"
                     session = watching.session
                     events = asyncio.get_running_loop().create_future()

@@ -10,6 +10,7 @@ import pytest
 
 import corral
 from tests.support.interop.mixed_ensemble import mixed, trees
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 
 @pytest.mark.parametrize("layout", ["CCA", pytest.param("AAC", marks=pytest.mark.soak)])
@@ -25,7 +26,7 @@ def test_one_that_weighs_more_than_the_others_serves_alone(tmp_path: Path, layou
 
             await them.start(1, 2, 3)
             await all_serve()
-            async with corral.connect(them.hosts(3), session_timeout=30, connect_timeout=40) as zk:
+            async with corral.connect(them.hosts(3), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S) as zk:
                 await zk.create("/by-all")
                 await them.stop(1, 2)
                 await zk.persist(lambda: zk.ensure("/by-one"))

@@ -10,6 +10,7 @@ import pytest
 from tests.support.interop.go_programs import build_go
 from tests.support.interop.peers import C_SHELL, HERE
 from tests.support.interop.programs import declared_checks, run_checks
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -21,7 +22,6 @@ GO_SOURCE: Final = HERE / "go" / "main.go"
 
 
 # The first test of a program also compiles it and waits for all its checks.
-pytestmark = pytest.mark.timeout(300)
 
 
 @pytest.fixture(scope="module")
@@ -68,7 +68,12 @@ def test_c_shell(server: Server) -> None:
     """The C client's own command-line program, fed with commands as a user would type them."""
     commands = "create /shell\nset /shell some-data\nget /shell\nls /\nexists /missing\ndelete /shell\nquit\n"
     done = subprocess.run(
-        [str(C_SHELL), server.address], input=commands, capture_output=True, text=True, timeout=90, check=False
+        [str(C_SHELL), server.address],
+        input=commands,
+        capture_output=True,
+        text=True,
+        timeout=OUTSIDE_LIMIT_S,
+        check=False,
     )
     output = done.stdout + done.stderr
     assert done.returncode == 0, output

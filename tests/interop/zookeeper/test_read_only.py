@@ -19,7 +19,7 @@ from tests.support.interop.java_programs import compiled
 from tests.support.interop.mixed_ensemble import Mixed, mixed
 from tests.support.interop.peers import APACHE_JARS, four_letter_word
 from tests.support.interop.programs import run_checks_at
-from tests.support.waiting import wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 from tests.support.zookeeper import raw
 
 SETTINGS = {
@@ -115,10 +115,10 @@ def test_who_only_reads_is_served_by_a_member_that_is_cut_off(tmp_path: Path, la
             await them.start(1, 2, 3)
             while "down" in [await them.mode(sid) for sid in them.running]:
                 await asyncio.sleep(0.05)
-            async with corral.connect(them.hosts(2), session_timeout=30, connect_timeout=60) as zk:
+            async with corral.connect(them.hosts(2), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S) as zk:
                 await zk.create("/a", b"old")
                 await zk.create("/mine", ephemeral=True)
-                async with corral.connect(them.hosts(ALONE), connect_timeout=60) as other:
+                async with corral.connect(them.hosts(ALONE), connect_timeout=OUTSIDE_LIMIT_S) as other:
                     await other.sync()
                     assert await other.exists("/mine") is not None
                 assert zk.session is not None
@@ -149,7 +149,7 @@ def test_who_only_reads_is_served_by_a_member_that_is_cut_off(tmp_path: Path, la
                     *(0, -101, 0, True),
                 ]
             by_kazoo = await asyncio.to_thread(kazoo_reads, them.hosts())
-            async with corral.connect(them.hosts(), read_only=True, connect_timeout=60) as zk:
+            async with corral.connect(them.hosts(), read_only=True, connect_timeout=OUTSIDE_LIMIT_S) as zk:
                 assert zk.state is State.CONNECTED_READ_ONLY
                 assert (await zk.get("/a")).data == b"old"
                 with pytest.raises(corral.NotReadOnlyError):

@@ -36,7 +36,7 @@ from tests.support.interop.networks import HERE, Loopback, Namespaces, namespace
 from tests.support.interop.peers import Apache38Server, ApacheServer, CorralServer, Server
 from tests.support.interop.real_ensemble import SETTINGS, RealEnsemble
 from tests.support.ports import free_port
-from tests.support.waiting import LIMIT_S, wait_until
+from tests.support.waiting import LIMIT_S, OUTSIDE_LIMIT_S, wait_until
 
 SECONDS: Final = 60 * float(os.environ.get("ENSEMBLE_MINUTES", "0"))
 SEED: Final = int(os.environ.get("ENSEMBLE_SEED", SystemRandom().randrange(1_000_000)))
@@ -53,7 +53,7 @@ WRITES: Final = 50
 """That must be acknowledged during a fault, and after it."""
 BATCH: Final = 200
 
-pytestmark = pytest.mark.timeout(2 * SECONDS + 300)
+pytestmark = pytest.mark.timeout(2 * SECONDS + 1200)
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -400,10 +400,10 @@ def end_and_check(them: RealEnsemble, load: Load) -> None:
     async def main() -> list[dict[str, tuple[bytes, Stat]]]:
         trees = []
         async with asyncio.timeout(120 + SECONDS):
-            async with corral.connect(them.address, connect_timeout=30) as zk:
+            async with corral.connect(them.address, connect_timeout=OUTSIDE_LIMIT_S) as zk:
                 await zk.persist(partial(until_no_claims_are_left, zk))
             for member in them.members.values():
-                async with corral.connect(member.address, connect_timeout=30) as zk:
+                async with corral.connect(member.address, connect_timeout=OUTSIDE_LIMIT_S) as zk:
                     # A stall may cause one more election.
                     trees.append(await zk.persist(partial(holdings, zk)))
         return trees

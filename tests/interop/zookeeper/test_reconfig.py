@@ -15,11 +15,11 @@ from corral.client import Client
 from corral.client.results import decode_znode
 from corral.jute.ops import OpCode, Xid
 from corral.jute.records import ReconfigRequest, WatcherEvent
-from tests.support.interop.dynamic_files import PATIENCE_S, BothKinds, both_kinds
+from tests.support.interop.dynamic_files import BothKinds, both_kinds
+from tests.support.waiting import OUTSIDE_LIMIT_S
 from tests.support.zookeeper.raw import Client as Session
 from tests.support.zookeeper.raw import ConnectionEndedError, create, get_data
 
-pytestmark = pytest.mark.timeout(2 * PATIENCE_S)
 SUPER_DIGEST = "super:xQJmxLMiHGwaqBvst5y6rkB6HQs="
 """The id that the password ``admin`` gives."""
 FOUR = "server.4=127.0.0.1:21:22;127.0.0.1:23"
@@ -60,7 +60,7 @@ async def answers(them: BothKinds) -> list[tuple[str, str]]:
             text = text.replace(line, f"<{sid}>").replace(line.partition(";")[0], f"<{sid} without clients>")
         found.append((name, text))
 
-    async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=40) as zk:
+    async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S) as zk:
         await ask("without rights", leaving="3")
         await ask("without rights, another version", leaving="3", version=7)
         await ask("without rights, nobody there", members=f"{FOUR},{FIVE}")
@@ -141,7 +141,7 @@ async def what_clients_see(them: BothKinds) -> list[dict[str, str]]:
         names = {leader: "leader", changed: "follower", third: "third"}
         sid = leader if who == "leader" else changed
         sessions = [await asyncio.to_thread(watch, them.ports[each]) for each in names]
-        async with corral.connect(them.hosts(third), session_timeout=30, connect_timeout=40) as zk:
+        async with corral.connect(them.hosts(third), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S) as zk:
             await zk.add_auth("digest", b"super:admin")
             asked = asyncio.ensure_future(
                 zk.reconfig(joining=[them.line(sid, line)]) if line else zk.reconfig(leaving=[str(sid)])
@@ -151,7 +151,7 @@ async def what_clients_see(them: BothKinds) -> list[dict[str, str]]:
             await asyncio.wait([asked])
             # An answer that was lost with the connection is no matter here.
             assert asked.exception() is None or isinstance(asked.exception(), corral.ConnectionLoss)
-        async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=40) as zk:
+        async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S) as zk:
             await zk.add_auth("digest", b"super:admin")
             await zk.persist(lambda: zk.reconfig(joining=[them.line(sid)]))
 
@@ -171,7 +171,7 @@ def shell(them: BothKinds, *commands: str) -> str:
         text=True,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
-        timeout=60,
+        timeout=OUTSIDE_LIMIT_S,
     )
     text = re.sub(r"(?m)^(ctime|mtime|[cmp]Zxid|cversion|dataVersion|version) ?=.*", r"\1", run.stdout)
     text = re.sub(r"\b\d00000[0-9a-f]+\b", "VERSION", text)
@@ -249,7 +249,7 @@ def test_reconfig_is_off_by_default(tmp_path: Path) -> None:
         async with both_kinds(tmp_path / layout, layout, reconfigEnabled="false") as them:
             await them.start(1, 2, 3)
             await them.take_part(1, 2, 3)
-            async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=40) as zk:
+            async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S) as zk:
                 return await outcome(zk, None, "3", None, -1)
 
     assert asyncio.run(main("CCC")) == asyncio.run(main("AAA")) == "ReconfigDisabledError"

@@ -22,7 +22,7 @@ from corral.cli.shell.entry import shell
 from tests.support.certificates import stranger, write_pem, write_trust
 from tests.support.interop.go_programs import build_go
 from tests.support.interop.peers import APACHE_JARS, HERE, SERVERS, Server, java
-from tests.support.waiting import wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -102,7 +102,7 @@ def test_apaches_shell(server: Server, tmp_path: Path) -> None:
         flags = (f"-Djava.security.auth.login.config={jaas}", "-Dzookeeper.fips-mode=false")
         jvm = [*java(APACHE_JARS, HERE / "java"), *flags]
         command = [*jvm, "org.apache.zookeeper.ZooKeeperMain", "-server", server.address, "get", "/closed"]
-        return subprocess.run(command, check=False, capture_output=True, text=True, timeout=120).stdout
+        return subprocess.run(command, check=False, capture_output=True, text=True, timeout=OUTSIDE_LIMIT_S).stdout
 
     assert DATA.decode() in read_closed("s3cret")
     assert DATA.decode() not in read_closed("wrong")
@@ -136,7 +136,7 @@ def test_go_client(server: Server, tmp_path: Path) -> None:
 
     def read(own: Path) -> str:
         command = [str(program), server.address, str(trust), str(own)]
-        return subprocess.run(command, check=False, capture_output=True, text=True, timeout=60).stdout
+        return subprocess.run(command, check=False, capture_output=True, text=True, timeout=OUTSIDE_LIMIT_S).stdout
 
     assert read(write_pem(tmp_path / "alice.pem", "CN=alice")) == "read: for everybody\n"
     assert "refused" in read(write_pem(tmp_path / "foreign.pem", "CN=alice", stranger()))

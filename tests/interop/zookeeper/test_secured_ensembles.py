@@ -11,6 +11,7 @@ import corral
 from tests.support.certificates import write_pem, write_trust
 from tests.support.interop.mixed_ensemble import Mixed
 from tests.support.quorum.secured_members import LOGINS, ConfiguredMembers
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -52,7 +53,7 @@ def test_a_running_ensemble_is_secured_and_opened_again(tmp_path: Path) -> None:
         leaders = set()
         try:
             await them.start(1, 2, 3)
-            async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=40) as zk:
+            async with corral.connect(them.hosts(), session_timeout=30, connect_timeout=OUTSIDE_LIMIT_S) as zk:
                 await zk.persist(lambda: zk.create("/mine", ephemeral=True))
                 for step in (*STEPS, *reversed(STEPS[:-1]), {}):
                     them.settings = {**always, **step} if step else {}
@@ -72,7 +73,7 @@ def test_a_running_ensemble_is_secured_and_opened_again(tmp_path: Path) -> None:
             await them.stop(*them.running)
 
     async def limited() -> None:
-        async with asyncio.timeout(280):
+        async with asyncio.timeout(2 * OUTSIDE_LIMIT_S):
             await main()
 
     asyncio.run(limited())

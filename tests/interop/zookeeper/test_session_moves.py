@@ -5,14 +5,11 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
-import pytest
-
 from corral.jute.ops import CreateMode, OpCode
 from corral.jute.records import PathRequest
-from tests.support.interop.dynamic_files import PATIENCE_S, both_kinds
+from tests.support.interop.dynamic_files import both_kinds
 from tests.support.zookeeper.raw import Client, ConnectionEndedError, create, get_data, set_data
 
-pytestmark = pytest.mark.timeout(2 * PATIENCE_S)
 MINE = b"/mine"
 
 

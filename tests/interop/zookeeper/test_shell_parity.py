@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 import pytest
 
 from tests.support.interop.peers import APACHE_JARS, HERE, QUIET_JVM, SERVERS
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -455,7 +456,7 @@ def run(shell: str, server: Server, arguments: Sequence[str] = (), script: str =
     environment = {**os.environ, "TZ": "Europe/Berlin", "LC_ALL": "C.UTF-8"}
     command = [*SHELLS[shell](server), *arguments]
     done = subprocess.run(
-        command, input=script, capture_output=True, text=True, timeout=100, check=False, env=environment
+        command, input=script, capture_output=True, text=True, timeout=OUTSIDE_LIMIT_S, check=False, env=environment
     )
     out, err = done.stdout, done.stderr
     for pattern, replacement in VARYING:

@@ -16,6 +16,7 @@ from corral.zookeeper.storage.files import list_logs, list_snapshots
 from tests.support.interop.kazoo_clients import ClientFactory
 from tests.support.interop.peers import APACHE_JARS, HERE, SERVERS, java
 from tests.support.interop.trees import SUPER_DIGEST, SUPER_USER, fill
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 JAVA_PACKAGE: Final = "org.apache.zookeeper.server"
 NEW_TRANSACTION: Final = re.compile(r"^(?=\d+/\d+/\d+, )", re.MULTILINE)
@@ -26,7 +27,7 @@ PRINTED_BETTER_SINCE: Final = re.compile(r" (delete|deleteContainer|multi) .*", 
 def apaches_tool(name: str, *arguments: str) -> str:
     """What a tool of Apache's prints."""
     command = [*java(APACHE_JARS, HERE / "java"), f"{JAVA_PACKAGE}.{name}", *arguments]
-    return subprocess.run(command, capture_output=True, timeout=60, check=True).stdout.decode()
+    return subprocess.run(command, capture_output=True, timeout=OUTSIDE_LIMIT_S, check=True).stdout.decode()
 
 
 def our_tool(group: object, *arguments: str) -> str:

@@ -12,6 +12,7 @@ from corral.cli.certs import certs
 from corral.testing import Broker, Server
 from tests.support.interop.peers import KAFKA_JARS, java
 from tests.support.interop.zookeeper_shell import SHELL
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -30,7 +31,13 @@ def stores(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def run(command: list[str], text: str = "") -> str:
     done = subprocess.run(
-        command, input=text, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=90, check=False
+        command,
+        input=text,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=OUTSIDE_LIMIT_S,
+        check=False,
     )
     return done.stdout
 

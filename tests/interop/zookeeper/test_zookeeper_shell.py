@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.interop.peers import SERVERS
 from tests.support.interop.zookeeper_shell import SHELL
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 if TYPE_CHECKING:
     from tests.support.interop.peers import Server
@@ -152,7 +153,13 @@ def shell(server: Server, arguments: list[str], script: str = "") -> subprocess.
     """Runs the shell with a command, or without one on a script of commands."""
     command = [*SHELL, "-server", server.address, *arguments]
     return subprocess.run(
-        command, input=script, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=60, check=False
+        command,
+        input=script,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=OUTSIDE_LIMIT_S,
+        check=False,
     )
 
 

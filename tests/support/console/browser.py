@@ -17,14 +17,14 @@ import pytest
 from corral.console.clusters import Clusters, Place
 from corral.console.program import Console
 from corral.system.settings.console import ConsoleSettings
-from tests.support.waiting import wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from playwright.sync_api import APIResponse, Browser, Page, Route
 
-PATIENCE_MS: Final = 90_000
+PATIENCE_MS: Final = 240_000
 _UNWANTED_FEATURES: Final = (
     # Parts of the browser's own window, which it would load as pages at each start: two thirds of a start's CPU time.
     *("InitialWebUI", "PreloadTopChromeWebUI", "WebUIOmniboxAimPopup", "WebUIOmniboxFullPopup", "WebUIOmniboxPopup"),
@@ -99,7 +99,10 @@ def running_browser() -> Iterator[Browser]:
     with (
         playwright.sync_playwright() as started,
         started.chromium.launch(
-            executable_path=_LAUNCHER, args=list(FLAGS), env={**os.environ, "BROWSER_PROGRAM": program}
+            executable_path=_LAUNCHER,
+            args=list(FLAGS),
+            env={**os.environ, "BROWSER_PROGRAM": program},
+            timeout=OUTSIDE_LIMIT_S * 1000,
         ) as browser,
     ):
         yield browser

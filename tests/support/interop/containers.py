@@ -11,9 +11,9 @@ from pathlib import Path
 
 from corral.system.timeouts import SCALE_VARIABLE
 from tests.support.interop.images import BUILDAH, buildah, configuration
-from tests.support.waiting import wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
-LIMIT_S = 240
+LIMIT_S = OUTSIDE_LIMIT_S
 
 
 @contextmanager

@@ -9,8 +9,9 @@ from pathlib import Path
 
 from tests.support.interop.peers import ApacheServer, mode_at
 from tests.support.quorum.dynamic_files import WrittenMembers
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
-PATIENCE_S = 200
+PATIENCE_S = 2 * OUTSIDE_LIMIT_S
 SETTINGS = {
     "tickTime": "200",
     "maxSessionTimeout": "60000",

@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 
 from tests.support.interop.java_programs import classes_of
 from tests.support.interop.peers import LOOPBACK, PEERS, free_port, java
-from tests.support.waiting import wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
 JARS = PEERS / "iceberg-rest"
 
@@ -31,7 +31,7 @@ def rest_catalog(folder):
 
     with log.open("wb") as output, subprocess.Popen(command, stdout=output, stderr=output) as process:
         try:
-            wait_until(responds, "the REST catalog responds", 300)
+            wait_until(responds, "the REST catalog responds", OUTSIDE_LIMIT_S)
             yield url
         finally:
             process.kill()

@@ -16,14 +16,14 @@ from corral import sync
 from corral.kafka.protocol.messages.cluster import ApiVersionsRequest, MetadataRequest
 from tests.support.interop.peers import HERE, KAFKA_JARS, LOOPBACK, free_port, java
 from tests.support.kafka.running_broker import KafkaConnection
-from tests.support.waiting import SHORTEST_S, wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, SHORTEST_S, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
     from pathlib import Path
     from types import TracebackType
 
-LIMIT_S: Final = 240.0
+LIMIT_S: Final = OUTSIDE_LIMIT_S
 SESSION_TIMEOUT_MS: Final = 30_000
 """It outlasts the stalls of a busy machine. A broker that loses its session changes leaders and their epochs."""
 _TOO_EARLY: Final = "KeeperErrorCode = NodeExists"

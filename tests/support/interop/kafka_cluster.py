@@ -66,7 +66,7 @@ class KafkaCluster:
             for broker in self.brokers:
                 broker.start()
             self.admin = AdminClient({"bootstrap.servers": self.addresses, "log_level": 0})
-            wait_until(lambda: len(self.metadata().brokers) == len(self.brokers), "all joined")
+            wait_until(lambda: len(self.metadata().brokers) == len(self.brokers), "all joined", LIMIT_S)
         except BaseException as error:
             self.__exit__(type(error), error, None)
             raise

@@ -29,6 +29,7 @@ from corral.sync import recipes
 from tests.support.interop.java_programs import compiled
 from tests.support.interop.journal import COUNTER, Hold, Journal
 from tests.support.interop.peers import CURATOR_JARS
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -38,7 +39,7 @@ if TYPE_CHECKING:
 WORK: Final = "/load"
 HOLDING: Final = "/holding"
 LOCKS: Final = "/locks"
-START_LIMIT_S: Final = 60.0
+START_LIMIT_S: Final = OUTSIDE_LIMIT_S
 END_LIMIT_S: Final = 90.0
 """For what is under way when the load is told to end."""
 PAUSE_S: Final = 0.02 if os.environ.get("ENSEMBLE_MINUTES") else 0.08

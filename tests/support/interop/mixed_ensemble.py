@@ -11,8 +11,9 @@ import corral
 from corral.client import Client
 from tests.support.interop.peers import Apache38Server, ApacheServer, mode_at
 from tests.support.quorum.members import Members
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
-PATIENCE_S = 280
+PATIENCE_S = 2 * OUTSIDE_LIMIT_S
 APACHES = {"A": ApacheServer, "8": Apache38Server}
 JVM_ONLY = ("readonlymode.enabled", "java.security.auth.login.config", "zookeeper.fips-mode")
 """What Apache's servers do not take from ``zoo.cfg``."""
@@ -101,6 +102,6 @@ async def trees(them: Mixed) -> list[dict[str, tuple[corral.Znode, object]]]:
     """What each member holds, sessions of these looks aside."""
     found = []
     for sid in them.running:
-        async with corral.connect(them.hosts(sid), connect_timeout=30) as zk:
+        async with corral.connect(them.hosts(sid), connect_timeout=OUTSIDE_LIMIT_S) as zk:
             found.append(await tree(zk))
     return found

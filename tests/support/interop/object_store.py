@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from tests.support.interop.peers import PEERS, free_port
-from tests.support.waiting import wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -58,7 +58,7 @@ def empty_bucket(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
         return True
 
     try:
-        wait_until(create, "the store takes a bucket", 60)
+        wait_until(create, "the store takes a bucket", OUTSIDE_LIMIT_S)
         yield name
     finally:
         process.send_signal(signal.SIGKILL)

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, ClassVar, Final, Self
 
 from tests.support.paths import REPOSITORY
 from tests.support.ports import free_base_port, free_port  # noqa: F401 (tests import both from here, too)
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -62,8 +63,8 @@ SILENT_ARCHIVE: Final = "-Xlog:cds*=off"
 
 LOOPBACK: Final = "127.0.0.1"
 
-START_LIMIT_S: Final = 90.0
-STOP_LIMIT_S: Final = 60.0
+START_LIMIT_S: Final = OUTSIDE_LIMIT_S
+STOP_LIMIT_S: Final = OUTSIDE_LIMIT_S
 ANSWER_LIMIT_S: Final = 60.0
 PROBE_LIMIT_S: Final = 5.0
 """For a question that is asked again: a server that is starting may never answer it."""
@@ -100,7 +101,7 @@ def apaches_tool(name: str, *arguments: str, properties: Mapping[str, str] | Non
     flags = [f"-D{key}={value}" for key, value in (properties or {}).items()]
     command = [*java(APACHE_JARS, HERE / "java"), *flags]
     tool = [*command, f"org.apache.zookeeper.server.{name}", *arguments]
-    done = subprocess.run(tool, check=False, capture_output=True, timeout=60)
+    done = subprocess.run(tool, check=False, capture_output=True, timeout=OUTSIDE_LIMIT_S)
     assert done.returncode == 0, f"{name} ended with {done.returncode}: {done.stderr.decode()[-2000:]}"
     return done.stdout.decode()
 

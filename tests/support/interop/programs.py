@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from tests.support.interop.gate import Gate
 from tests.support.interop.kazoo_clients import ClientFactory, shorten_session
-from tests.support.waiting import wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from tests.support.interop.peers import Server
 
-PROGRAM_LIMIT_S: Final = 280.0
+PROGRAM_LIMIT_S: Final = 2 * OUTSIDE_LIMIT_S
 
 
 def declared_checks(source: Path) -> list[str]:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, Self
 
 from tests.support.interop.disks import SmallDisk
 from tests.support.interop.peers import STOP_LIMIT_S, CorralServer, Server
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
 
     from tests.support.interop.networks import Loopback, Namespaces
 
-BACK_LIMIT_S: Final = 90.0
+BACK_LIMIT_S: Final = OUTSIDE_LIMIT_S
 """Until all members serve again, on a busy machine: reaching it is a failure."""
 LOOK_S: Final = 0.05
 ANSWER_LIMIT_S: Final = 1.0

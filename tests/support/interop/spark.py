@@ -6,12 +6,13 @@ import json
 import os
 import signal
 import subprocess
+import urllib.error
 import urllib.request
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from tests.support.interop.peers import LOOPBACK, PEERS, QUICK_JVM, class_path, free_port
-from tests.support.waiting import wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -69,13 +70,23 @@ class Spark(NamedTuple):
             for pid in pids:
                 os.kill(pid, signal.SIGCONT)
 
+    def has_executors(self) -> bool:
+        """Whether both have joined. The monitoring API knows the application only some time after the start."""
+        try:
+            return len(self.status("executors")) == 3
+        except urllib.error.HTTPError as error:
+            error.close()
+        except (OSError, ValueError):
+            pass
+        return False
+
     def status(self, resource: str) -> Any:
         """A resource of the monitoring API, such as ``jobs``."""
         url = f"http://{LOOPBACK}:{self.ui_port}/api/v1/applications"
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with opener.open(url, timeout=60) as response:
+        with opener.open(url, timeout=OUTSIDE_LIMIT_S) as response:
             [application] = json.load(response)
-        with opener.open(f"{url}/{application['id']}/{resource}", timeout=60) as response:
+        with opener.open(f"{url}/{application['id']}/{resource}", timeout=OUTSIDE_LIMIT_S) as response:
             return json.load(response)
 
 
@@ -121,7 +132,7 @@ def connect_server(home: Path, settings: Mapping[str, str], jvm: tuple[str, ...]
         return "Spark Connect server started" in log.read_text()
 
     try:
-        wait_until(has_started, "Spark starts", 600)
+        wait_until(has_started, "Spark starts", 2 * OUTSIDE_LIMIT_S)
         yield f"sc://{LOOPBACK}:{port}", process.pid
     finally:
         with suppress(ProcessLookupError):
@@ -148,4 +159,6 @@ def spark_cluster(home: Path) -> Iterator[Spark]:
         ),
     }
     with connect_server(home, settings, (*_JVM, "-Xms1g", "-Xmx1g", "-Xmn600m")) as (address, pid):
-        yield Spark(address, ui_port, pid)
+        spark = Spark(address, ui_port, pid)
+        wait_until(spark.has_executors, "two executors join the driver", 2 * OUTSIDE_LIMIT_S)
+        yield spark

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final, Self
 from corral.system.timeouts import SCALE_VARIABLE
 from tests.support.interop.peers import DEBIAN, LOOPBACK, STOP_LIMIT_S, free_port
 from tests.support.paths import REPOSITORY
-from tests.support.waiting import wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
 if TYPE_CHECKING:
     from types import TracebackType
@@ -68,7 +68,7 @@ class SshServer:
     def write_files(self) -> None:
         for name in ("host_key", "key", "other_key"):
             generator = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(self.directory / name)]
-            subprocess.run(generator, check=True, timeout=60)
+            subprocess.run(generator, check=True, timeout=OUTSIDE_LIMIT_S)
         host_key = (self.directory / "host_key.pub").read_text("ascii")
         (self.directory / "known_hosts").write_text(f"here {host_key}", "ascii")
         shutil.copy(self.directory / "key.pub", self.directory / "authorized_keys")
@@ -134,7 +134,7 @@ class SshServer:
         assert self._process is not None
         assert self._process.poll() is None, (self.directory / "sshd.log").read_text()
         command = [*shlex.split(self.client), "-n", "-o", "BatchMode=yes", "here", "true"]
-        return subprocess.run(command, check=False, timeout=60).returncode == 0
+        return subprocess.run(command, check=False, timeout=OUTSIDE_LIMIT_S).returncode == 0
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	limit      = 30 * time.Second
+	limit      = 90 * time.Second
 	partitions = 4
 )
 

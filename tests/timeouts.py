@@ -11,9 +11,13 @@ from typing import Final
 import pytest
 
 import corral.sync
+from corral.kafka.groups.config import GroupConfig
+from corral.kafka.server.config.model import ZooKeeperSettings
+from corral.kafka.server.config.node import NodeKeys
 from corral.system.timeouts import SCALE_VARIABLE
 from corral.testing.ensemble import ENSEMBLE_DEFAULTS
 from corral.testing.kafka.settings import CLUSTER_DEFAULTS
+from corral.zookeeper.server.config.model import Limits
 from tests.event_loops import is_virtual
 from tests.support.waiting import PATIENT_BROKERS, PATIENT_MEMBERS, SHORTEST_S
 
@@ -21,7 +25,12 @@ SCALE: Final = 15
 """Makes SHORTEST_S of the shortest kind of timeout."""
 _WITH_SERVERS: Final = {"e2e", "crosscheck", "examples"}
 _CLIENTS: Final = {"session_timeout": float(SHORTEST_S), "connect_timeout": float(SHORTEST_S)}
+_SHORTEST_MS: Final = SHORTEST_S * 1000
 _SETTINGS: Final = (
+    (ZooKeeperSettings.__init__.__kwdefaults__, {"zookeeper_session_timeout_ms": _SHORTEST_MS}),
+    (NodeKeys.__init__.__kwdefaults__, {"broker_session_timeout_ms": _SHORTEST_MS, "fetch_timeout_ms": _SHORTEST_MS}),
+    (GroupConfig.__init__.__kwdefaults__, {"offsets_commit_timeout_ms": _SHORTEST_MS}),
+    (Limits.__init__.__kwdefaults__, {"sessionless_connection_timeout_ms": _SHORTEST_MS}),
     (CLUSTER_DEFAULTS, PATIENT_BROKERS),
     (ENSEMBLE_DEFAULTS, PATIENT_MEMBERS),
     (corral.connect.__kwdefaults__, _CLIENTS),

@@ -22,9 +22,9 @@ from tests.support.console.visitor import Visitor
 from tests.support.interop.databases import PASSWORD, Database
 from tests.support.interop.peers import LOOPBACK, free_port
 from tests.support.paths import REPOSITORY
-from tests.support.waiting import wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = pytest.mark.timeout(2400)
 PROJECT = tomllib.loads((REPOSITORY / "pyproject.toml").read_text("utf-8"))["project"]
 EXTRAS = ("otel", "s3", "schemas", "timeline")
 NOT_IMPORTED = ("corral.__main__", "corral.testing.plugin", "corral.timeline.iceberg.", "corral.timeline.spark.")
@@ -76,7 +76,7 @@ class Installation:
             command = [self.bin / "corral", *shlex.split(line)]
             process = subprocess.Popen(command, cwd=self.directory, env=self.environment, stdout=output, stderr=output)
         try:
-            wait_until(lambda: ready in log.read_text() or process.poll() is not None)
+            wait_until(lambda: ready in log.read_text() or process.poll() is not None, line, OUTSIDE_LIMIT_S)
             assert process.poll() is None, log.read_text()
             yield
             process.terminate()

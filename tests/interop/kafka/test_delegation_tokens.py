@@ -48,7 +48,6 @@ SETTINGS: Final = {
     "authorizer_class_name": "kafka.security.authorizer.AclAuthorizer",
     "super_users": "User:bob;User:ANONYMOUS",
 }
-LIMIT_S: Final = 60.0
 
 
 async def log_in(
@@ -170,7 +169,7 @@ def test_tokens(tmp_path: Path) -> None:
                 run(log_in, broker, token[0], arguments[2], by_token=True)
                 return True
 
-            wait_until(is_known, "Apache's broker knows the token", LIMIT_S)
+            wait_until(is_known, "Apache's broker knows the token", OUTSIDE_LIMIT_S)
     assert found.pop("end the other one") == 0
     # The one that Apache's broker has made for this user is still there.
     assert found["tokens, bob"].pop() == ("zoë", [])

@@ -39,7 +39,6 @@ SETTINGS: Final = {
     ' username="admin" password="adm1n" user_admin="adm1n" user_alice="s3cret";',
     "listener_name_plaintext_scram-sha-256_sasl_jaas_config": f"{MODULES}.scram.ScramLoginModule required;",
 }
-LIMIT_S: Final = 60.0
 TRUST: Final = Path(tempfile.mkdtemp()) / "trust.pem"
 """The authority that all clients trust."""
 LEAVES_SOCKETS_OPEN: Final = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
@@ -63,7 +62,7 @@ def patience_s(*case: str) -> int:
 def with_librdkafka(address: str, mechanism: str, user: str, password: str) -> str:
     errors: list[confluent_kafka.KafkaError] = []
     client = confluent_kafka.admin.AdminClient(librdkafka_settings(address, mechanism, user, password, errors))
-    deadline = time.monotonic() + LIMIT_S
+    deadline = time.monotonic() + OUTSIDE_LIMIT_S
     while time.monotonic() < deadline:
         try:
             client.list_topics(timeout=0.5)
@@ -133,10 +132,14 @@ def broker(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
     with Server() as zookeeper, KafkaBroker(request.param, zookeeper.address, directory, **SETTINGS, **tls) as one:
         admin = confluent_kafka.admin.AdminClient(librdkafka_settings(one.address, "PLAIN", "admin", "adm1n", []))
         # Apache's broker takes connections before it knows the controller, and librdkafka does not ask again.
-        wait_until(lambda: admin.list_topics(timeout=LIMIT_S).controller_id >= 0, "there is a controller", LIMIT_S)
+        wait_until(
+            lambda: admin.list_topics(timeout=OUTSIDE_LIMIT_S).controller_id >= 0,
+            "there is a controller",
+            OUTSIDE_LIMIT_S,
+        )
         info = confluent_kafka.admin.ScramCredentialInfo(confluent_kafka.admin.ScramMechanism.SCRAM_SHA_256, 4096)
         upsertion = confluent_kafka.admin.UserScramCredentialUpsertion("bob", info, b"b0b, =secret")
-        admin.alter_user_scram_credentials([upsertion])["bob"].result(LIMIT_S)
+        admin.alter_user_scram_credentials([upsertion])["bob"].result(OUTSIDE_LIMIT_S)
         yield one
 
 
@@ -204,7 +207,7 @@ def test_kcat(broker: KafkaBroker) -> None:
         command = ["kcat", "-L", "-m", str(patience_s(mechanism, user, password))]
         for key, value in settings.items():
             command += [] if key in ("error_cb", "log_level") else ["-X", f"{key}={value}"]
-        return not subprocess.run(command, capture_output=True, timeout=LIMIT_S, check=False).returncode
+        return not subprocess.run(command, capture_output=True, timeout=OUTSIDE_LIMIT_S, check=False).returncode
 
     cases = list(CASES)[:3]
     assert [log_in(*case) for case in cases] == [CASES[case] == "logged in" for case in cases]

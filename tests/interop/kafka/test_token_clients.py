@@ -18,6 +18,7 @@ from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker
 from tests.support.interop.peers import KAFKA_JARS
 from tests.support.kafka.running_broker import KafkaConnection
 from tests.support.kafka.token_server import AUDIENCE, ISSUER, TokenServer, token, unsecured_token
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -29,7 +30,6 @@ SETTINGS: Final = {
     "sasl_enabled_mechanisms": "OAUTHBEARER",
     "listener_name_plaintext_oauthbearer_sasl_jaas_config": f"{CLASSES}.OAuthBearerLoginModule required;",
 }
-LIMIT_S: Final = 60.0
 TOKENS: Final = {
     "alice": token("alice"),
     "ec": token("bob", "ec"),
@@ -52,7 +52,7 @@ def with_librdkafka(address: str, text: str) -> str:
         "log_level": 0,
     }
     client = confluent_kafka.admin.AdminClient(settings)
-    deadline = time.monotonic() + LIMIT_S
+    deadline = time.monotonic() + OUTSIDE_LIMIT_S
     while time.monotonic() < deadline:
         client.poll(0.1)
         try:

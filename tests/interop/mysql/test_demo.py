@@ -12,7 +12,7 @@ import pymysql
 import pytest
 
 from tests.support.console.visitor import Visitor
-from tests.support.waiting import wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
 
 def processes_in(directory, argument=b""):
@@ -78,7 +78,7 @@ def test_the_chart_has_the_sums_of_the_table(tmp_path):
         assert [task["name"] for task in get("corral/replication")["tasks"]] == ["shop"]
         # As the terminal does it.
         os.killpg(process.pid, signal.SIGINT)
-        assert process.wait(60) == 0
+        assert process.wait(OUTSIDE_LIMIT_S) == 0
         assert not list(tmp_path.iterdir())
 
 
@@ -94,7 +94,7 @@ def test_what_is_missing_is_named_and_the_rest_runs(tmp_path, tmp_path_factory):
         assert not get("session")["clusters"][0]["timeline"]
         assert get("corral/topics/sizes")["orders"][1] > 10_000
         process.terminate()
-        assert process.wait(60) == 0
+        assert process.wait(OUTSIDE_LIMIT_S) == 0
 
 
 @pytest.mark.parametrize("victim", ["demo", "broker"])
@@ -108,5 +108,5 @@ def test_nothing_stays_after_a_kill_during_the_start(tmp_path, victim):
             os.killpg(process.pid, signal.SIGKILL)
         else:
             os.kill(brokers()[0], signal.SIGKILL)
-            assert process.wait(120) == 1
+            assert process.wait(OUTSIDE_LIMIT_S) == 1
             assert "Error: the demo's broker has ended with status -9" in process.stdout.read()

@@ -16,12 +16,12 @@ from corral.testing import Server
 from tests.support.interop.databases import PASSWORD, Database
 from tests.support.interop.peers import LOOPBACK, STOP_LIMIT_S, free_port
 from tests.support.interop.replicated import difference
+from tests.support.waiting import OUTSIDE_LIMIT_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-LIMIT_S: Final = 60.0
 CORRAL: Final = (sys.executable, "-m", "corral", "replicator")
 
 
@@ -45,7 +45,7 @@ class Replicator:
 
     def task(self, *arguments: str) -> str:
         command = (*CORRAL, "task", *arguments, *self._options)
-        done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_S, check=False)
+        done = subprocess.run(command, capture_output=True, text=True, timeout=OUTSIDE_LIMIT_S, check=False)
         assert done.returncode == 0, done.stderr
         return done.stdout
 
@@ -54,7 +54,7 @@ class Replicator:
         return found
 
     def until(self, name: str, condition: Callable[[dict[str, Any]], bool]) -> dict[str, Any]:
-        limit = time.monotonic() + LIMIT_S
+        limit = time.monotonic() + OUTSIDE_LIMIT_S
         while not condition(found := self.status(name)):
             assert time.monotonic() < limit, (found, (self.directory / "log").read_text()[-3000:])
         return found
@@ -63,7 +63,7 @@ class Replicator:
 def metrics(port: int) -> str:
     """What Prometheus reads; nothing before the monitor listens."""
     try:
-        with urlopen(f"http://{LOOPBACK}:{port}/metrics", timeout=LIMIT_S) as answer:
+        with urlopen(f"http://{LOOPBACK}:{port}/metrics", timeout=OUTSIDE_LIMIT_S) as answer:
             return answer.read().decode()
     except URLError:
         return ""
@@ -103,7 +103,7 @@ def test_cores_share_tasks_that_people_control(tmp_path: Path) -> None:
                 source.run("INSERT INTO shop.orders VALUES (4, 'fourth')")
                 assert "shop" in replicator.task("list")
                 replicator.task("start", "shop")
-                limit = time.monotonic() + 2 * LIMIT_S
+                limit = time.monotonic() + OUTSIDE_LIMIT_S
                 while difference(source, target, "shop.orders"):
                     assert time.monotonic() < limit, replicator.status("shop")
                     time.sleep(0.1)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from tests.support.console.visitor import Visitor
 from tests.support.interop.peers import free_port
-from tests.support.waiting import wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
 PAGE = Path(__file__).parents[3] / "docs" / "tutorial.md"
 BLOCK = re.compile(r"(?:Save this as `(\S+)`[^\n]*\n\n)?```(console|sql|toml)\n(.*?)```", re.DOTALL)
@@ -25,7 +25,7 @@ def test_the_tutorial_ends_in_a_chart_with_the_sums_of_the_table(tmp_path):
     shell = {"cwd": tmp_path, "env": {**os.environ, "PATH": path}, "shell": True, "text": True}
 
     def run(command):
-        done = subprocess.run(command, capture_output=True, timeout=120, check=False, **shell)
+        done = subprocess.run(command, capture_output=True, timeout=OUTSIDE_LIMIT_S, check=False, **shell)
         assert done.returncode == 0, f"{command}{done.stdout}{done.stderr}"
         return done.stdout.split()
 

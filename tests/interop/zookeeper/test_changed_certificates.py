@@ -15,12 +15,10 @@ from corral.testing import Server
 from tests.support.certificates import PASSWORD, authority, client_context
 from tests.support.interop.kafka_brokers import APACHE, CORRAL, KafkaBroker
 from tests.support.interop.peers import LOOPBACK
-from tests.support.waiting import wait_until
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path
-
-LIMIT_S = 60.0
 
 
 def is_open(port: int) -> bool:
@@ -33,9 +31,9 @@ def is_open(port: int) -> bool:
 
 
 def serial_number(port: int, context: ssl.SSLContext) -> int:
-    wait_until(lambda: is_open(port), "the port is open", LIMIT_S)
+    wait_until(lambda: is_open(port), "the port is open", OUTSIDE_LIMIT_S)
     with (
-        socket.create_connection((LOOPBACK, port), LIMIT_S) as plain,
+        socket.create_connection((LOOPBACK, port), OUTSIDE_LIMIT_S) as plain,
         context.wrap_socket(plain, server_hostname=LOOPBACK) as secured,
     ):
         certificate = secured.getpeercert(binary_form=True)
@@ -50,7 +48,7 @@ def change(admin: AdminClient, **settings: str) -> str:
         for key, value in settings.items()
     ]
     resource = ConfigResource(ResourceType.BROKER, "0", incremental_configs=entries)
-    error = admin.incremental_alter_configs([resource])[resource].exception(LIMIT_S)
+    error = admin.incremental_alter_configs([resource])[resource].exception(OUTSIDE_LIMIT_S)
     return "" if error is None else str(error)
 
 
@@ -84,7 +82,11 @@ def test_new_key_store(tmp_path: Path) -> None:
                     broker.command = command
                     broker.start()
                 admin = AdminClient({"bootstrap.servers": broker.address, "log_level": 0})
-                wait_until(lambda: admin.list_topics(timeout=LIMIT_S).controller_id >= 0, "a controller", LIMIT_S)  # noqa: B023
+                wait_until(
+                    lambda admin=admin: admin.list_topics(timeout=OUTSIDE_LIMIT_S).controller_id >= 0,
+                    "a controller",
+                    OUTSIDE_LIMIT_S,
+                )
                 assert serial_number(port, context) == numbers[old]
                 refused = change(admin, ssl_keystore_location=str(stores[new]), ssl_keystore_password="mistaken")
                 assert "mistaken" not in refused
@@ -98,11 +100,11 @@ def test_new_key_store(tmp_path: Path) -> None:
                 password = PASSWORD if new < 2 else "another"
                 passwords = dict.fromkeys(("ssl_keystore_password", "ssl_key_password"), password)
                 assert not change(admin, ssl_keystore_location=str(stores[new]), **passwords)
-                wait_until(lambda: serial_number(port, context) == numbers[new], "the new certificate", LIMIT_S)  # noqa: B023
+                wait_until(lambda: serial_number(port, context) == numbers[new], "the new certificate", OUTSIDE_LIMIT_S)  # noqa: B023
             broker.end(signal.SIGTERM)
             broker.command = APACHE
             broker.start()
-            wait_until(lambda: serial_number(port, context) == numbers[2], "what Corral has stored", LIMIT_S)
+            wait_until(lambda: serial_number(port, context) == numbers[2], "what Corral has stored", OUTSIDE_LIMIT_S)
         with connect(zookeeper.address) as client:
             stored = client.get("/config/brokers/0").data
     assert b"keystore.password" in stored

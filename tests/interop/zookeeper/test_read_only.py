@@ -29,7 +29,6 @@ SETTINGS = {
     "4lw.commands.whitelist": "*",
 }
 ALONE = 1
-LIMIT_S = 60
 
 
 async def told(them: Mixed, word: str) -> list[str]:
@@ -84,7 +83,7 @@ def who_is_served(port: int, known: tuple[int, bytes]) -> list[object]:
 def kazoo_reads(hosts: str) -> KazooClient:
     """A client that has read at a read-only server, and could not write."""
     zk = KazooClient(hosts, timeout=30, read_only=True)
-    zk.start(LIMIT_S)
+    zk.start(OUTSIDE_LIMIT_S)
     assert zk.client_state == KeeperState.CONNECTED_RO
     assert zk.get("/a")[0] == b"old"
     with pytest.raises(NotReadOnlyCallError):
@@ -98,7 +97,7 @@ def kazoo_reads(hosts: str) -> KazooClient:
 
 def kazoo_writes(zk: KazooClient) -> None:
     """It does so at another server, once there is one."""
-    wait_until(lambda: zk.client_state == KeeperState.CONNECTED, "it finds a server that takes writes", LIMIT_S)
+    wait_until(lambda: zk.client_state == KeeperState.CONNECTED, "it finds a server that takes writes", OUTSIDE_LIMIT_S)
     zk.create("/by-kazoo", ephemeral=True)
     zk.stop()
     zk.close()
@@ -157,7 +156,7 @@ def test_who_only_reads_is_served_by_a_member_that_is_cut_off(tmp_path: Path, la
 
                 def grant(wish: str) -> None:
                     assert wish == "leader"
-                    asyncio.run_coroutine_threadsafe(them.start(2, 3), loop).result(LIMIT_S)
+                    asyncio.run_coroutine_threadsafe(them.start(2, 3), loop).result(OUTSIDE_LIMIT_S)
 
                 assert set((await asyncio.to_thread(run_checks_at, [*java, them.hosts()], grant)).values()) == {"ok"}
                 await asyncio.to_thread(kazoo_writes, by_kazoo)

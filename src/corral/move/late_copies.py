@@ -31,6 +31,10 @@ class Outcome(StrEnum):
     STOPPED = "stopped"
     SKIPPED = "skipped"
     APPENDED = "appended"
+    REPLACED = "replaced"
+    """It has replaced another writer's value that has an older timestamp. Only a wrong clock would make it late."""
+    FOLLOWED = "followed"
+    """As REPLACED, in a topic that is not compacted."""
 
 
 class Late(NamedTuple):
@@ -51,6 +55,12 @@ class Late(NamedTuple):
     def reason(self, move: str) -> str:
         """A message without the partition."""
         newer = f"a newer record of another writer, at the target's offset {self.newer}"
+        if self.outcome in (Outcome.REPLACED, Outcome.FOLLOWED):
+            what = "replace values" if self.outcome is Outcome.REPLACED else "come after records"
+            return (
+                f"copies {what} of another writer, such as at the target's offset {self.newer}. Only timestamps say"
+                " that those are older, which can be wrong if the producers' clocks differ or they set event times"
+            )
         if self.outcome is Outcome.APPENDED:
             return f"copies follow {newer}: consumers get the records of a key in another order than they were written"
         if self.outcome is Outcome.SKIPPED:
@@ -76,8 +86,10 @@ def describe_late(
     entries: Entries, move: str, topics: Container[str], copied_until: Mapping[TopicPartition, int] | None = None
 ) -> list[str]:
     """A warning for each partition with late copies. With ``copied_until``, also for those that wait before one."""
-    messages = []
-    for (topic, index, outcome), offsets in sorted(state_of(entries, _LATE, move).items()):
+    messages, found = [], state_of(entries, _LATE, move)
+    for (topic, index, outcome), offsets in sorted(found.items()):
+        if outcome == Outcome.FOLLOWED and (topic, index, Outcome.APPENDED) in found:
+            continue
         late = Late(TopicPartition(topic, int(index)), Outcome(outcome), *offsets)
         is_waiting = copied_until is not None and copied_until.get(late.partition, 0) <= late.original
         if topic in topics and (late.outcome is not Outcome.STOPPED or is_waiting):

@@ -145,6 +145,8 @@ class SchemaGuard:
         if revision == self._ours.schemas.revision:
             return False
         await self._theirs.refresh()
+        # An id that the source has lacked may exist now.
+        self._check.forget()
         if self._check.is_coming:
             await self._find_collision()
         return True
@@ -160,8 +162,7 @@ class SchemaGuard:
         sightings, is_whole = self._check.sightings(), False
         with suppress(TimeoutError):
             async with asyncio.timeout(_SURVEY_S):
-                if sightings.depth is not Depth.NONE:
-                    await self._read(sightings, {each: (max(a, b - _LAST_OFFSETS), b) for each, (a, b) in ends.items()})
+                await self._read(sightings, {each: (max(a, b - _LAST_OFFSETS), b) for each, (a, b) in ends.items()})
                 if sightings.depth is Depth.ALL:
                     await self._read(sightings, {each: (a, b - _LAST_OFFSETS) for each, (a, b) in ends.items()})
             is_whole = True
@@ -191,7 +192,7 @@ class SchemaGuard:
 
 def _add(sightings: Sightings, chunk: Chunk[Copied]) -> None:
     try:
-        for batch in chunk.batches if sightings.depth is not Depth.NONE else ():
+        for batch in chunk.batches:
             sightings.add_batch(chunk.partition.topic, batch.data)
     except ProtocolError as error:
         raise PartitionError(chunk.partition, f"a batch before offset {chunk.position} is damaged: {error}") from None

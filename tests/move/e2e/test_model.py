@@ -33,8 +33,7 @@ from corral.move import cutover, cutover_decisions, opposite, worker
 from corral.move import plan as move_plan
 from corral.move.copy import loop_prevention, same_offsets, writing
 from corral.move.refresh import deciding, observing
-from corral.move.verify import comparing
-from corral.move.verify import run as verifying
+from corral.move.verify import comparing, verdicts
 from corral.ops.backup import appending, archive, plan, records, restoring, znodes
 from corral.ops.backup.saving import Backup
 from corral.testing import Broker, Server
@@ -624,11 +623,11 @@ def only_new_losses_are_errors(patch):
 
 
 def verify_compares_nothing(patch):
-    patch.setattr(verifying, "compare_logs", lambda *_, **__: comparing.Comparison())
+    patch.setattr(verdicts, "compare_logs", lambda *_, **__: comparing.Comparison())
 
 
 def differences_give_no_exit_status(patch):
-    patch.setattr(verifying.Verdict, "is_same", True)
+    patch.setattr(verdicts.Verdict, "is_same", True)
 
 
 def verify_ignores_losses(patch):
@@ -640,7 +639,7 @@ def verify_takes_older_records_for_duplicates(patch):
         result = comparing.compare_logs(*arguments, **options)
         return replace(result, duplicates=result.extra)
 
-    patch.setattr(verifying, "compare_logs", compare)
+    patch.setattr(verdicts, "compare_logs", compare)
 
 
 def cutover_finds_no_checkpoints(patch):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import time
 import uuid
@@ -14,6 +15,7 @@ from corral.kafka.records.batch import Record, build_batch
 from corral.kafka.records.compression import Codec
 from corral.move.copy.copier import Copier
 from corral.registry.copying.known import Schemas
+from corral.registry.copying.topic import SchemasTopic
 from corral.registry.records import guid_of, schema_record, subject_record
 from corral.testing import Broker
 from tests.support.kafka.random_cluster import client_of, command
@@ -190,6 +192,47 @@ def test_an_unknown_registry_is_a_warning(brokers, copy, move, unknown):
     write(source, (None, framed(1)))
     for output in (copy(), move("verify"), move("plan")):
         assert "has no schemas" in output
+
+
+@pytest.mark.parametrize("theirs", [ORDER, REFUND])
+def test_an_id_that_the_sources_registry_lacks_is_a_warning(brokers, copy, move, theirs):
+    source, target = brokers
+    register(source, 1, ORDER)
+    register(target, 1, theirs)
+    write(source, (None, framed(5)))
+    for output in (copy(), move("verify"), move("plan")):
+        assert "it seems that the values of orders use the schema id 5" in output
+
+
+def test_custom_options_do_not_make_another_schema(brokers, move):
+    options = 'syntax = "proto3"; package v; import "google/protobuf/descriptor.proto";'
+    options += " extend google.protobuf.FieldOptions { int32 min = 50000; }"
+    references = [{"name": "v.proto", "subject": "v", "version": 1}]
+    for broker, option in zip(brokers, (" [(v.min) = 1]", ""), strict=True):
+        register(broker, 1, options, "v", schemaType="PROTOBUF")
+        text = f'syntax = "proto3"; import "v.proto"; message M {{ int32 a = 1{option}; }}'
+        register(broker, 2, text, schemaType="PROTOBUF", references=references)
+    write(brokers[0], (None, framed(2, b"\0\x08\x01")))
+    assert "schema" not in move("run", "--once")
+
+
+@pytest.mark.parametrize(("schema_id", "subject"), [(2, "orders-value"), (3, "orders-value"), (2, "other")], ids=str)
+def test_a_schema_that_a_registry_adds_at_the_same_moment_stays(brokers, move, monkeypatch, schema_id, subject):
+    source, target = brokers
+    register(source, 2, ORDER)
+    register(target, 1, avro("First"), "first")
+    write(source, (None, framed(2)))
+    append_ours = SchemasTopic.register
+
+    async def register_second(*arguments):
+        await asyncio.to_thread(register, target, schema_id, REFUND, subject)
+        await append_ours(*arguments)
+
+    monkeypatch.setattr(SchemasTopic, "register", register_second)
+    assert "meanwhile: try again" in move("run", "--once", "--register-schemas", status=1)
+    last = {record.key: record.value for record in target.records("_schemas")}
+    assert [json.loads(value)["schema"] for value in last.values() if value] == [avro("First"), REFUND]
+    assert not copied(target)
 
 
 @pytest.mark.parametrize("topic", ["orders", "*"])

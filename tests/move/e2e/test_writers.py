@@ -136,6 +136,54 @@ def test_a_second_writer_that_loses_nothing_does_not_stop_a_run(brokers, move, t
     assert table(brokers[1]) == result
 
 
+@pytest.mark.parametrize("transactional_id", [None, "application"])
+def test_a_clock_that_is_behind_does_not_let_a_late_copy_win(brokers, move, transactional_id):
+    source, target = brokers
+    source.create_topic("t", **COMPACTED)
+    write(source, "a3 b3")
+    move("run", "--once")
+    write(source, "a4 b4")
+    producer = Producer(target, transactional_id)
+    write(target, "a1", producer=producer)
+    if transactional_id:
+        producer.commit_transaction()
+    assert "would replace a newer record" in move("run", "--once", status=1)
+    move("verify", status=1)
+    move("run", "--once", "--late-copies", "skip")
+    assert table(target) == "a1 b4"
+    move("verify")
+    write(source, "a5")
+    move("verify", status=1)
+
+
+def test_the_copies_of_another_move_may_be_older_than_those_before_them(brokers, move):
+    source, target = brokers
+    with Broker() as other:
+        for broker, words in ((source, "a3"), (other, "a1")):
+            broker.create_topic("t", **COMPACTED)
+            write(broker, words)
+        move("run", "--once")
+        ends = "--from", other.address, "--to", target.address
+        command("move", "run", "--once", *ends, "--name", "other", "--late-copies", "append")
+    write(source, "a4")
+    move("run", "--once")
+    assert table(target) == "a4"
+
+
+@pytest.mark.parametrize("few_offsets", [0, 1000])
+@pytest.mark.parametrize(("settings", "what"), [({}, "come after records"), (COMPACTED, "replace values")])
+def test_an_order_that_rests_on_timestamps_is_named(brokers, move, monkeypatch, settings, what, few_offsets):
+    monkeypatch.setattr(other_writers, "_FEW_OFFSETS", few_offsets)
+    source, target = brokers
+    source.create_topic("t", **settings)
+    write(source, "a1")
+    move("run", "--once")
+    write(source, "a3")
+    write(target, "a2")
+    for arguments in (("run", "--once"), ("status",), ("verify",)):
+        assert f"t-0: copies {what} of another writer, such as at the target's offset 2" in move(*arguments)
+
+
 def test_an_aborted_record_of_another_writer_does_not_count(brokers, move):
     for broker in brokers:
         broker.create_topic("t", **COMPACTED)
@@ -155,7 +203,7 @@ def test_timestamps_need_not_ascend_with_one_writer_at_a_time(brokers, move):
         write(source, words)
         assert "newer" not in move("run", "--once") + move("verify")
     write(target, "a3")
-    assert "newer" not in move("run", "--once", back=True) + move("verify", back=True)
+    assert "writer" not in move("run", "--once", back=True) + move("verify", back=True)
     assert table(source) == "a3"
 
 

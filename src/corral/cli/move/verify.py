@@ -12,7 +12,7 @@ from corral.kafka.copying.client import run_with
 from corral.kafka.copying.inventory import describe_absent
 from corral.move.verify.run import verify_topics
 from corral.move.verify.schemas import SchemaComparison
-from corral.move.verify.scope import read_losses, read_scope
+from corral.move.verify.scope import plain_readers, read_losses, read_scope
 
 if TYPE_CHECKING:
     from corral.kafka.copying.client import CopyClient
@@ -38,10 +38,10 @@ def verify(
     target's registry, or means something else there.
     """
     given = None if patterns is ALL_TOPICS else patterns
-    scope = run_with(read_scope(source, target, name, given), source, target)
+    scope = run_with(read_scope(source, target, name, given, plain_readers(wait)), source, target)
     errors = [] if scope.topics else [f"no topic of {source.address} matches"]
     errors += describe_absent(source.address, patterns, scope.topics)
-    different, schemas = 0, SchemaComparison(source, target, registries)
+    different, schemas = 0, SchemaComparison.read(source, target, registries)
     for verdict in verify_topics(source, target, scope, wait, schemas.sightings) if scope.topics else ():
         click.echo(verdict.text)
         report(verdict.warnings)

@@ -16,10 +16,9 @@ if TYPE_CHECKING:
 
 _CREATE: Final = "CREATE TABLE newest (log, key, offset, timestamp, digest, PRIMARY KEY (log, key)) WITHOUT ROWID"
 _REPLACE: Final = "INSERT OR REPLACE INTO newest VALUES (?, ?, ?, ?, ?)"
-_REPLACE_OLDER: Final = (
+_REPLACE_KEEPING_TIME: Final = (
     "INSERT INTO newest VALUES (?, ?, ?, ?, ?) ON CONFLICT (log, key) DO UPDATE"
-    " SET offset = excluded.offset, timestamp = excluded.timestamp, digest = excluded.digest"
-    " WHERE (excluded.timestamp, excluded.offset) > (timestamp, offset)"
+    " SET offset = excluded.offset, timestamp = max(timestamp, excluded.timestamp), digest = excluded.digest"
 )
 _SELECT: Final = "SELECT offset, timestamp, digest FROM newest WHERE log = ? AND key = ?"
 
@@ -50,10 +49,10 @@ class KeyIndex:
             self._database.close()
 
     def add(self, log: str, records: Iterable[Record], *, by_time: bool) -> None:
-        """Keep the last record of each key, or with ``by_time`` the one with the largest timestamp."""
+        """Keep the last record of each key. With ``by_time`` it gets the largest timestamp that the key has had."""
         rows = ((log, record.key, *Version.of(record)) for record in records if record.key is not None)
         with self._open() as database:
-            database.executemany(_REPLACE_OLDER if by_time else _REPLACE, rows)
+            database.executemany(_REPLACE_KEEPING_TIME if by_time else _REPLACE, rows)
 
     def find(self, log: str, records: Iterable[Record]) -> list[tuple[Record, Version]]:
         """Those of the records whose keys a log has, each with the version there."""

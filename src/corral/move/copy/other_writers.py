@@ -4,7 +4,10 @@ In a compacted topic a late copy would replace the newer value of its key for go
 the user has chosen otherwise. In other topics it only changes the order, and the partition is named.
 
 Timestamps tell which record is newer, and an equal one counts as newer. But a record that a move in the opposite
-direction has brought to the source is older than all that follow it there, whatever the clocks say.
+direction has brought to the source is older than all that follow it there, whatever the clocks say. And a
+record that a producer has written behind a copy, with an older timestamp than that, has a wrong clock or an event time.
+In a compacted topic it counts as newer than all. Where only timestamps say that a copy is not late, the partition is
+named, too.
 
 Other writers leave gaps between the offsets of copies. So with one writer, nothing is read from the target.
 """
@@ -15,7 +18,8 @@ import logging
 import math
 from contextlib import aclosing
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Final, Self
+from itertools import takewhile
+from typing import TYPE_CHECKING, Final, Self, TypeAlias
 
 from corral.kafka.client.errors import ClientError, UnavailableError
 from corral.kafka.client.reading import fetch
@@ -46,6 +50,12 @@ _GAPS_MAX: Final = 100
 """Further gaps are joined, and the copies between them are read, too."""
 _FEW_OFFSETS: Final = 1000
 """Reading this many costs less than a search by time for each later batch."""
+_UNKNOWN_MS: Final = 2**63 - 1
+"""Replaces a timestamp that does not tell when its record was written."""
+
+_Batch: TypeAlias = "tuple[BatchHeader, list[Record]]"
+_Conflicts: TypeAlias = "list[tuple[Record, Version]]"
+"""Records of the source, each with another writer's record of its key."""
 
 log = logging.getLogger("corral.move")
 
@@ -67,7 +77,7 @@ class _Watch:
     """The gaps have no record with this timestamp or a later one."""
     newest: Version | None = None
     """Of the other writers' records that were read."""
-    is_named: bool = False
+    named: set[Outcome] = field(default_factory=set)
     sent: list[Copied] = field(default_factory=list)
     """The batches of the open transaction; only the first one, unless keys are compared."""
     source_end: int = 0
@@ -107,7 +117,9 @@ class OtherWriters:
         self._options = options
         self._watches: dict[TopicPartition, _Watch] = {}
         self._index = KeyIndex()
-        self._copiers: set[int] | None = None
+        self._moves: dict[int, str | None] = {}
+        """The move of each transactional producer that was met at the target; None for an application."""
+        self._state_position = 0
         self._opposite: Mapping[TopicPartition, OffsetMap] = {}
         self._opposite_until: Mapping[TopicPartition, int] | None = None
         """The opposite maps have all copies below these offsets of the source."""
@@ -138,7 +150,7 @@ class OtherWriters:
             return None
         if self._compares_keys(watch.partition):
             oldest_ms = min(batch.oldest_ms() for batch in batches)
-        elif watch.is_named:
+        elif Outcome.APPENDED in watch.named:
             return None
         else:
             oldest_ms = min(BatchHeader.at(batch.data).base_timestamp for batch in batches)
@@ -163,7 +175,8 @@ class OtherWriters:
 
     async def _screen(self, watch: _Watch, chunk: Chunk[Copied]) -> Chunk[Copied]:
         watch.source_end = chunk.end
-        if late := await self._find_late(watch, chunk.batches):
+        late, replacing = await self._find_late(watch, chunk.batches)
+        if late:
             (record, newer), topic = late[0], watch.partition.topic
             if self._choices.get(topic) is not LateCopies.SKIP:
                 stopped = Late(watch.partition, Outcome.STOPPED, record.offset, newer.offset)
@@ -171,9 +184,11 @@ class OtherWriters:
                 raise PartitionError(watch.partition, stopped.reason(self._move))
             await self._name(watch, Late(watch.partition, Outcome.SKIPPED, record.offset, newer.offset))
             offsets, max_bytes = {record.offset for record, _ in late}, self._options.max_bytes.get(topic, NO_LIMIT)
-            return chunk._replace(
+            chunk = chunk._replace(
                 batches=[rest for each in chunk.batches for rest in without(each, offsets, max_bytes)]
             )
+        for record, older in replacing[:1]:
+            await self._name(watch, Late(watch.partition, Outcome.REPLACED, record.offset, older.offset))
         return chunk
 
     def add_sent(self, batches: Mapping[TopicPartition, Sequence[Copied]]) -> None:
@@ -191,63 +206,111 @@ class OtherWriters:
                 watch.reach(each.target)
                 watch.end, watch.has_marker = each.target + each.length, False
             sent, watch.sent, watch.has_marker = watch.sent, [], True
-            if has_gaps and (late := await self._find_late(watch, sent)):
-                written = OffsetMap()
-                written.add(ranges, ranges[-1].source + ranges[-1].length)
-                if any(newer.offset < (written.to_target(record.offset) or 0) for record, newer in late):
-                    raise UnavailableError(f"{partition}: another writer at the target has just written the same key")
+            if has_gaps:
+                await self._confirm(watch, sent, ranges)
 
-    async def _find_late(self, watch: _Watch, batches: Sequence[Copied]) -> list[tuple[Record, Version]]:
-        """The late copies that would replace a value, each with the newer record. Other late copies are only named."""
-        if (oldest_ms := self._oldest_ms(watch, batches)) is None:
-            return []
-        first = batches[0].sources[0][0]
+    async def _confirm(self, watch: _Watch, sent: Sequence[Copied], ranges: Sequence[CopiedRange]) -> None:
+        late, replacing = await self._find_late(watch, sent)
+        written = OffsetMap()
+        written.add(ranges, ranges[-1].source + ranges[-1].length)
+        if any(newer.offset < (written.to_target(record.offset) or 0) for record, newer in late):
+            raise UnavailableError(f"{watch.partition}: another writer at the target has just written the same key")
+        for record, older in replacing:
+            if older.offset < (written.to_target(record.offset) or 0):
+                await self._name(watch, Late(watch.partition, Outcome.REPLACED, record.offset, older.offset))
+
+    async def _find_late(self, watch: _Watch, batches: Sequence[Copied]) -> tuple[_Conflicts, _Conflicts]:
+        """The copies that would replace a value of another writer: the late ones, and those with newer timestamps.
+
+        Where keys are not compared, it only names the partition.
+        """
+        oldest_ms = self._oldest_ms(watch, batches)
         if not self._compares_keys(watch.partition):
-            await self._check_order(watch, first, oldest_ms)
-            return []
-        async with aclosing(self._read_gaps(watch, first, oldest_ms)) as found:
-            async for others in found:
-                self._index.add(f"target {watch.partition}", others, by_time=True)
-        if not watch.may_have_newer(oldest_ms):
-            return []
+            if oldest_ms is not None:
+                await self._check_order(watch, batches[0].sources[0][0], oldest_ms)
+            return [], []
+        is_unnamed = bool(batches) and watch.newest is not None and Outcome.REPLACED not in watch.named
+        if oldest_ms is None and not is_unnamed:
+            return [], []
+        first = batches[0].sources[0][0]
+        if oldest_ms is not None:
+            await self._index_gaps(watch, first, oldest_ms)
+        if watch.newest is None:
+            return [], []
+        late: _Conflicts = []
+        replacing: _Conflicts = []
         records = (record for batch in batches for record in batch.records())
-        late = [
-            (record, newer)
-            for record, newer in self._index.find(f"target {watch.partition}", records)
-            if _is_late(Version.of(record), newer) and await self._is_unseen(watch, newer, record.offset)
-        ]
+        for record, other in self._index.find(f"target {watch.partition}", records):
+            copy = Version.of(record)
+            if copy.digest != other.digest and await self._is_unseen(watch, other, record.offset):
+                (late if _is_late(copy, other) else replacing).append((record, other))
         if late and self._choices.get(watch.partition.topic) is LateCopies.STOP:
-            return await self._without_replaced(watch, first, late)
-        return late
+            late = await self._without_replaced(watch, first, late)
+        return late, replacing
+
+    async def _index_gaps(self, watch: _Watch, first: int, oldest_ms: int) -> None:
+        """Read the keys in all gaps, because a search by time would miss a record with a wrong timestamp."""
+        await self._drop_seen(watch, first)
+        try:
+            for gap in watch.gaps:
+                async with aclosing(self._read_others(watch, gap, checks_times=True)) as found:
+                    async for others in found:
+                        self._index.add(f"target {watch.partition}", others, by_time=True)
+        except ClientError as error:
+            end = watch.gaps[-1].stop
+            if error.is_retriable or 0 <= await self._target.offset(watch.partition, max(oldest_ms, 0)) < end:
+                raise
+            # Copying needs only the ACL Write.
+            log.warning("%s: copies may replace older values of another writer: %s", watch.partition, error)
+            watch.searched_ms = oldest_ms
+        else:
+            watch.gaps = []
 
     async def _check_order(self, watch: _Watch, first: int, oldest_ms: int) -> None:
-        """Name the partition if another writer has a newer record than copies from an offset of the source on."""
+        """Name the partition if another writer has a record that the source lacked at an offset."""
 
-        async def name_if_newer(other: Version) -> bool:
-            if other.timestamp >= oldest_ms and await self._is_unseen(watch, other, first):
-                await self._name(watch, Late(watch.partition, Outcome.APPENDED, first, other.offset))
-            return watch.is_named
+        async def name_if_unseen(other: Version) -> bool:
+            outcome = Outcome.APPENDED if other.timestamp >= oldest_ms else Outcome.FOLLOWED
+            if outcome not in watch.named and await self._is_unseen(watch, other, first):
+                await self._name(watch, Late(watch.partition, outcome, first, other.offset))
+            return Outcome.APPENDED in watch.named
 
-        if watch.newest is not None and await name_if_newer(watch.newest):
+        if watch.newest is not None and await name_if_unseen(watch.newest):
             return
         try:
             async with aclosing(self._read_gaps(watch, first, oldest_ms)) as found:
                 async for others in found:
-                    for other in others:
-                        if await name_if_newer(Version(other.offset, other.timestamp, b"")):
+                    # The last one first, so that a newer record spares the warning about older ones.
+                    for other in reversed(others):
+                        if await name_if_unseen(Version(other.offset, other.timestamp, b"")):
                             return
+            # What is left has older timestamps, so one record of it says enough.
+            while watch.gaps and not watch.named:
+                async with aclosing(self._read_others(watch, watch.gaps[-1])) as found:
+                    async for others in found:
+                        await name_if_unseen(Version.of(others[-1]))
+                        if watch.named:
+                            return
+                watch.gaps.pop()
         except ClientError as error:
             if error.is_retriable:
                 raise
             # Copying needs only the ACL Write.
             log.warning("%s: copies may follow newer records of another writer: %s", watch.partition, error)
-            watch.is_named = True
+            watch.named.add(Outcome.APPENDED)
 
     async def _name(self, watch: _Watch, late: Late) -> None:
-        if not watch.is_named:
+        if late.outcome not in watch.named:
             await write_state(self._target, late.entry(self._move))
             log.warning("%s: %s", watch.partition, late.reason(self._move))
-            watch.is_named = True
+            watch.named.add(late.outcome)
+
+    async def _drop_seen(self, watch: _Watch, first: int) -> None:
+        """Shrink the gaps by what the source had before an offset."""
+        if watch.gaps and self._opposite_until is None:
+            await self._read_opposite()
+        seen = self._seen_until(watch, first)
+        watch.gaps = [rest for gap in watch.gaps if (rest := range(max(gap.start, seen), gap.stop))]
 
     async def _read_gaps(self, watch: _Watch, first: int, oldest_ms: int) -> AsyncGenerator[list[Record]]:
         """Read what may be newer than copies from an offset of the source on, and shrink the gaps by that."""
@@ -255,50 +318,70 @@ class OtherWriters:
             return
         start = 0
         if sum(map(len, watch.gaps)) > _FEW_OFFSETS:
-            if self._opposite_until is None:
-                await self._read_opposite()
-            seen = self._seen_until(watch, first)
-            watch.gaps = [rest for gap in watch.gaps if (rest := range(max(gap.start, seen), gap.stop))]
+            await self._drop_seen(watch, first)
             if watch.gaps and oldest_ms > 0:
                 found = await self._target.offset(watch.partition, oldest_ms)
                 start = watch.end if found < 0 else found
         for gap in watch.gaps:
             async with aclosing(self._read_others(watch, range(max(gap.start, start), gap.stop))) as batches:
                 async for records in batches:
-                    newest = max(records, key=lambda record: (record.timestamp, record.offset))
-                    if watch.newest is None or newest.timestamp >= watch.newest.timestamp:
-                        watch.newest = Version.of(newest)
                     yield records
         watch.gaps = [rest for gap in watch.gaps if (rest := range(gap.start, min(gap.stop, start)))]
         watch.searched_ms = oldest_ms
 
-    async def _read_others(self, watch: _Watch, offsets: range) -> AsyncGenerator[list[Record]]:
-        """The records of other writers. Those behind an open transaction count, because they may commit."""
-        if offsets and self._copiers is None:
-            entries, _ = await read_state(self._target)
-            producers = {int(key[1]): value["move"] for key, value in entries.items() if key[0] == PRODUCER}
-            self._copiers = {producer for producer, move in producers.items() if move == self._move}
-        copiers, position, partition = self._copiers or (), offsets.start, watch.partition
+    async def _read_others(
+        self, watch: _Watch, offsets: range, *, checks_times: bool = False
+    ) -> AsyncGenerator[list[Record]]:
+        """The records of other writers. Those behind an open transaction count, because they may commit.
+
+        ``checks_times`` replaces the timestamps that contradict the copy before them.
+        """
+        copied_ms = -1
+        async with aclosing(self._read_batches(watch, offsets, 1 if checks_times else 0)) as chunks:
+            async for batches in chunks:
+                others: list[Record] = []
+                for header, records in batches:
+                    move = await self._move_of(header.producer_id) if header.is_transactional else None
+                    for record in takewhile(lambda record: record.offset < offsets.stop, records):
+                        if move == self._move or watch.copies.has_target(record.offset):
+                            copied_ms = record.timestamp
+                        elif record.offset >= offsets.start:
+                            # The copies of another move rightly arrive long after their timestamps.
+                            is_wrong = checks_times and move is None and record.timestamp < copied_ms
+                            others.append(record._replace(timestamp=_UNKNOWN_MS) if is_wrong else record)
+                if others:
+                    newest = max(others, key=lambda record: (record.timestamp, record.offset))
+                    if watch.newest is None or newest.timestamp >= watch.newest.timestamp:
+                        watch.newest = Version.of(newest)
+                    yield others
+
+    async def _read_batches(self, watch: _Watch, offsets: range, before: int) -> AsyncGenerator[Sequence[_Batch]]:
+        """The target's batches at these offsets and at some before them, except aborted ones and markers."""
+        if not offsets:
+            return
+        position, partition = max(offsets.start - before, 0), watch.partition
         for only_committed in (True, False):
 
-            async def unpack(fetched: fetch.Fetched, *, only_committed: bool = only_committed) -> list[Record]:
-                return [
-                    record
-                    for header, records in fetched.decode(only_committed=only_committed)
-                    if not header.is_control and not (header.is_transactional and header.producer_id in copiers)
-                    for record in records
-                    if record.offset < offsets.stop and not watch.copies.has_target(record.offset)
-                ]
+            async def unpack(fetched: fetch.Fetched, *, only_committed: bool = only_committed) -> list[_Batch]:
+                batches = fetched.decode(only_committed=only_committed)
+                return [(header, [*records]) for header, records in batches if not header.is_control]
 
             if position < offsets.stop:
                 options = fetch.ReadOptions({partition: offsets.stop}, only_committed=only_committed)
                 async with aclosing(read_chunks(self._target, partition, position, unpack, options)) as chunks:
                     async for chunk in chunks:
                         position = max(position, chunk.position)
-                        if chunk.batches:
-                            yield [*chunk.batches]
+                        yield chunk.batches
         if position < offsets.stop:
             raise UnavailableError(f"{self._target.address} does not show offset {position} of {partition} yet")
+
+    async def _move_of(self, producer: int) -> str | None:
+        """The move that a producer of the target copies for. A copier stores that before its first batch."""
+        if producer not in self._moves:
+            entries, self._state_position = await read_state(self._target, self._state_position)
+            self._moves[producer] = None
+            self._moves |= {int(key[1]): value["move"] for key, value in entries.items() if key[0] == PRODUCER}
+        return self._moves[producer]
 
     async def _read_opposite(self) -> None:
         until = {partition: watch.source_end for partition, watch in self._watches.items()}
@@ -317,9 +400,7 @@ class OtherWriters:
             await self._read_opposite()
         return other.offset >= self._seen_until(watch, offset)
 
-    async def _without_replaced(
-        self, watch: _Watch, first: int, late: list[tuple[Record, Version]]
-    ) -> list[tuple[Record, Version]]:
+    async def _without_replaced(self, watch: _Watch, first: int, late: _Conflicts) -> _Conflicts:
         """Leave out the late copies whose keys end with the right value, as in a topic that was restored first."""
         partition, name = watch.partition, f"source {watch.partition}"
         until = self._options.until

@@ -163,15 +163,16 @@ def compare_keys(
     *,
     has_expired: bool = False,
     is_unseen: Callable[[int, int], bool] = lambda *_: False,
-    may_skip: bool = False,
+    is_left_out: Callable[[int], bool] | None = None,
 ) -> Comparison:
     """Whether the target has the newest record of each key, for a compacted topic: older ones may be gone anywhere.
 
     The target's records at the offsets ``copies`` came from the source, so it must still have their keys. It may have
     them among the ``later`` records, which came during the comparison and let compaction remove the older ones.
     ``has_expired``: retention has deleted the source's oldest records, and so may have removed keys, too.
-    ``is_unseen`` gets an offset of the target and one of the source; see :meth:`Writers.is_unseen`. With ``may_skip``,
-    a newer record of another writer can stand in for a copy.
+    ``is_unseen`` gets an offset of the target and one of the source; see :meth:`Writers.is_unseen`. With
+    ``is_left_out``, a newer record of another writer can stand in for a copy. So can one with an older timestamp, if
+    that function confirms for the source's offset that a run has taken the timestamp for wrong.
     """
     newest: dict[bytes, Consumed] = {}
     keyless = _Keyless()
@@ -185,7 +186,7 @@ def compare_keys(
     replaced = set()
     expired_until = math.inf if has_expired else -1
     others: dict[bytes, int] = {}
-    late = _LateCopies(is_unseen)
+    late = _LateCopies(is_unseen, is_left_out)
     for copy in target():
         key = copy.key
         if key is None:
@@ -194,7 +195,9 @@ def compare_keys(
             continue
         record = newest.get(key)
         replaced.discard(key)
-        if record is not None:
+        if record is not None and (
+            late.needs_all or (copy.digest != record.digest and copy.timestamp >= record.timestamp)
+        ):
             late.add(key, record, copy)
         if record is None and copy.is_tombstone:
             others.pop(key, None)
@@ -213,7 +216,7 @@ def compare_keys(
             replaced.add(key)
         else:
             satisfied.discard(key)
-    skipped = late.newer.keys() - satisfied if may_skip else set()
+    skipped = late.newer.keys() - satisfied if is_left_out else set()
     satisfied |= skipped
     lacking = [record.offset for key, record in newest.items() if key not in satisfied]
     counted = sum(not record.is_tombstone or key not in satisfied for key, record in newest.items())
@@ -233,12 +236,15 @@ def compare_keys(
 class _LateCopies:
     """Finds the keys whose last record at the target is a copy, although another writer has a newer one before it."""
 
-    def __init__(self, is_unseen: Callable[[int, int], bool]) -> None:
+    def __init__(self, is_unseen: Callable[[int, int], bool], is_left_out: Callable[[int], bool] | None) -> None:
         self.newer: dict[bytes, int] = {}
         """The offset of the other writer's record, while that is the last one of its key."""
         self.overwritten: dict[bytes, int] = {}
+        self.needs_all = is_left_out is not None
+        """Otherwise only a record that looks newer than the source's one matters."""
         self._passed: dict[bytes, int] = {}
         self._is_unseen = is_unseen
+        self._is_left_out = is_left_out
 
     def add(self, key: bytes, newest: Consumed, record: Consumed) -> None:
         """Take the next record of the target, and the source's newest one with its key."""
@@ -247,8 +253,11 @@ class _LateCopies:
         if record.digest == newest.digest:
             if key in self._passed:
                 self.overwritten[key] = self._passed[key]
-        elif record.timestamp >= newest.timestamp and self._is_unseen(record.offset, newest.offset):
+        elif (
+            record.timestamp >= newest.timestamp or (self._is_left_out and self._is_left_out(newest.offset))
+        ) and self._is_unseen(record.offset, newest.offset):
             self.newer[key] = self._passed[key] = record.offset
+            self.needs_all = True
             if record.value_digest is not None and record.value_digest == newest.value_digest:
                 del self._passed[key]
 

@@ -71,8 +71,8 @@ class PlainConsumer:
         self, cluster: CopyClient, wait_s: float, isolation: str = "read_committed", sightings: Sightings | None = None
     ) -> None:
         """``wait_s`` is how long to wait for open transactions. ``sightings`` gets the compared records."""
-        self._sightings = None if sightings is None or sightings.depth is Depth.NONE else sightings
-        self._sighted_every = _SAMPLED_EVERY if sightings is not None and sightings.depth is Depth.SAMPLE else 1
+        self._sightings = sightings
+        self._sighted_every = _SAMPLED_EVERY if sightings is not None and sightings.depth is not Depth.ALL else 1
         self._sighted_partition: TopicPartition | None = None
         self._cluster = cluster
         self._wait_s = wait_s
@@ -177,13 +177,18 @@ class PlainConsumer:
             return iter(self._prefetched[partition, offsets])
         return map(partial(self._digest, partition), self.messages(partition, offsets, is_compacted=is_compacted))
 
+    def later_records(self, partition: TopicPartition, first: int) -> Iterator[Consumed]:
+        """The records of a compacted partition from an offset to its present end."""
+        run_with(self.list_offsets([partition]), self._cluster)
+        return self.records(partition, range(first, self.offsets(partition)[0].stop), is_compacted=True)
+
     def _digest(self, partition: TopicPartition, message: Message) -> Consumed:
         key, value, (kind, timestamp) = message.key(), message.value(), message.timestamp()
         # Messages of magic 0 have no timestamp, and their copies have -1.
         timestamp = timestamp if kind else -1
         pairs, offset = None, message.offset() or 0
         try:
-            headers = repr(pairs := _HEADERS(message))
+            headers = None if (pairs := _HEADERS(message)) is None else repr(pairs)
         except (SystemError, UnicodeDecodeError) as error:
             # A name is not UTF-8. The error has that name, which is then compared.
             headers = repr(error.__cause__ or error)
@@ -192,7 +197,8 @@ class PlainConsumer:
         if self._sightings and (not offset % self._sighted_every or partition is not self._sighted_partition):
             self._sighted_partition = partition
             self._sightings.add_record(partition.topic, key, value, pairs)
-        return Consumed(offset, timestamp, key, value is None, digest, hash(value))
+        # The class's own constructor takes twice as long.
+        return tuple.__new__(Consumed, (offset, timestamp, key, value is None, digest, hash(value)))
 
     def messages(self, partition: TopicPartition, offsets: range, *, is_compacted: bool) -> Iterator[Message]:
         """The records at these offsets. It ends only when the consumer has reached the last offset."""

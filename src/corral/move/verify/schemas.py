@@ -16,7 +16,7 @@ from corral.registry.copying.remote import RemoteSchemas
 from corral.schemas.kinds import SchemaError
 
 if TYPE_CHECKING:
-    from collections.abc import Container
+    from collections.abc import Container, Sequence
 
     from corral.kafka.copying.client import CopyClient
     from corral.registry.copying.checking import RegistryOptions
@@ -28,29 +28,22 @@ class SchemaComparison:
     Methods raise ClientError, CopyError, KafkaException.
     """
 
-    def __init__(self, source: CopyClient, target: CopyClient, options: RegistryOptions) -> None:
+    def __init__(self, ours: Schemas, theirs: Schemas, options: RegistryOptions, warnings: Sequence[str] = ()) -> None:
+        """``ours`` and ``theirs`` are from the registry's topic at the source and at the target."""
         self._options = options
-        self._warnings: list[str] = []
-        self._ours, self._theirs = self._read(source), self._read(target)
+        self._warnings = warnings
+        self._ours, self._theirs = ours, theirs
         self._check = SchemaCheck(
             RemoteSchemas(options.source_url) if options.source_url else self._ours,
             RemoteSchemas(options.target_url) if options.target_url else self._theirs,
         )
         self.sightings = self._check.sightings()
 
-    def _read(self, cluster: CopyClient) -> Schemas:
-        partition = TopicPartition(self._options.topic, 0)
-        schemas = Schemas(f"{partition.topic} at {cluster.address}")
-        if partition.topic in run_with(read_cluster(cluster), cluster).topics:
-            with PlainConsumer(cluster, 0) as consumer:
-                run_with(consumer.list_offsets([partition]), cluster)
-                try:
-                    for message in consumer.messages(partition, consumer.offsets(partition)[0], is_compacted=True):
-                        schemas.apply(message.key(), message.value())
-                except PartitionError as error:
-                    schemas.clear()
-                    self._warnings.append(f"the schemas in {schemas.place} are not known: {error.reason}")
-        return schemas
+    @classmethod
+    def read(cls, source: CopyClient, target: CopyClient, options: RegistryOptions) -> SchemaComparison:
+        """Read the registries of both clusters."""
+        warnings: list[str] = []
+        return cls(_read(source, options.topic, warnings), _read(target, options.topic, warnings), options, warnings)
 
     def finish(self, topics: Container[str]) -> Findings:
         """The result for the records so far, and for the registry's own topic if it is among these."""
@@ -63,3 +56,18 @@ class SchemaComparison:
             raise CopyError(f"cannot compare the schemas: {error}") from None
         findings.warnings += self._warnings
         return findings
+
+
+def _read(cluster: CopyClient, topic: str, warnings: list[str]) -> Schemas:
+    partition = TopicPartition(topic, 0)
+    schemas = Schemas(f"{partition.topic} at {cluster.address}")
+    if partition.topic in run_with(read_cluster(cluster), cluster).topics:
+        with PlainConsumer(cluster, 0) as consumer:
+            run_with(consumer.list_offsets([partition]), cluster)
+            try:
+                for message in consumer.messages(partition, consumer.offsets(partition)[0], is_compacted=True):
+                    schemas.apply(message.key(), message.value())
+            except PartitionError as error:
+                schemas.clear()
+                warnings.append(f"the schemas in {schemas.place} are not known: {error.reason}")
+    return schemas

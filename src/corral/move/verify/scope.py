@@ -60,10 +60,17 @@ class Scope(NamedTuple):
     """What the user has chosen for each topic."""
 
 
-async def read_scope(source: CopyClient, target: CopyClient, move: str, patterns: Sequence[str] | None) -> Scope:
+def plain_readers(wait_s: float) -> Readers:
+    """Readers of the progress topic that use an ordinary consumer."""
+    return Readers(_read_state, partial(read_checkpoints, wait_s=wait_s))
+
+
+async def read_scope(
+    source: CopyClient, target: CopyClient, move: str, patterns: Sequence[str] | None, read: Readers
+) -> Scope:
     """The topics that match; without patterns, those that the runs were given. Raises ClientError, CopyError."""
     topics = await read_topics(source, patterns or ["*"])
-    state, errors = await try_state(target)
+    state, errors = await try_state(target, read)
     warnings = await describe_unseen(source, patterns or patterns_in(state, move) or ["*"])
     if patterns is None:
         absent = {name for name in patterns_in(state, move) if not is_glob(name)} - topics.keys()
@@ -121,8 +128,8 @@ async def read_losses(
         return positions
 
     unbegun = scope.topics.keys() - taken_topics(state)
-    returning = await returning_topics(source, target, unbegun) if unbegun else ()
-    read = Readers(_read_state, partial(read_checkpoints, wait_s=wait_s))
+    read = plain_readers(wait_s)
+    returning = await returning_topics(source, target, unbegun, read) if unbegun else ()
     own = await find_unbegun_losses(source, target, state, returning, read)
     for loss in own:
         if loss.kind == UNPROVEN:
@@ -146,20 +153,20 @@ async def check_distinct(source: CopyClient, target: CopyClient, topics: Collect
         raise CopyError(f"{source.address} and {target.address} are the same cluster")
 
 
-async def returning_topics(source: CopyClient, target: CopyClient, topics: Collection[str]) -> set[str]:
+async def returning_topics(source: CopyClient, target: CopyClient, topics: Collection[str], read: Readers) -> set[str]:
     """Those of the topics that a move copies from the target to the source. Raises ClientError."""
     # Without the state, the comparison is stricter.
-    state, _ = await try_state(source)
+    state, _ = await try_state(source, read)
     given = topics_given_at(state, topics, (await read_cluster(target)).cluster_id)
     return {topic for names in given.values() for topic in names}
 
 
-async def try_state(cluster: CopyClient) -> tuple[Entries, list[str]]:
+async def try_state(cluster: CopyClient, read: Readers) -> tuple[Entries, list[str]]:
     """The state, or none and an error. A cluster that no move has written to has none, which is no error."""
     from confluent_kafka import KafkaException
 
     try:
-        return await _read_state(cluster), []
+        return await read.state(cluster), []
     except (CopyError, KafkaException) as error:
         return {}, [f"whether the source has deleted records before they were copied is not known: {error}"]
 

@@ -9,63 +9,84 @@ from __future__ import annotations
 import json
 from bisect import bisect_right
 from collections import defaultdict
-from typing import TYPE_CHECKING, TypeAlias
+from functools import cached_property
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
-from corral.kafka.copying.client import run_with
 from corral.kafka.copying.inventory import read_cluster
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.move.state import sources_of
-from corral.move.verify.scope import read_checkpoints, try_state
+from corral.move.verify.scope import try_state
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from corral.kafka.copying.client import CopyClient
+    from corral.move.own_losses import Readers
 
 _Ranges: TypeAlias = dict[TopicPartition, list[tuple[int, int, int]]]
 """Sorted: the first offset on one side, the number of records, and the first offset on the other side."""
 
 
-class Writers:
-    """Reads the checkpoints of both directions at the first question. Raises ClientError, CopyError, KafkaException."""
+class Copies(NamedTuple):
+    """The checkpoints of all moves in one direction."""
 
-    def __init__(self, source: CopyClient, target: CopyClient, wait_s: float) -> None:
-        self._source = source
-        self._target = target
-        self._wait_s = wait_s
-        self._ranges: tuple[_Ranges, _Ranges] | None = None
+    by_original: _Ranges
+    by_copy: _Ranges
+    copied_until: dict[TopicPartition, int]
+
+
+async def read_both(source: CopyClient, target: CopyClient, read: Readers) -> tuple[Copies, Copies]:
+    """The copies at the target, and those at the source. Raises ClientError, CopyError, KafkaException."""
+    return await _read_copies(source, target, read), await _read_copies(target, source, read)
+
+
+async def _read_copies(source: CopyClient, target: CopyClient, read: Readers) -> Copies:
+    state, _ = await try_state(target, read)
+    source_id = (await read_cluster(source)).cluster_id
+    found: _Ranges = defaultdict(list)
+    ends: dict[TopicPartition, int] = {}
+    sources: dict[str, set[str | None]] = {}
+    for key, value in await read.checkpoints(target) if state else ():
+        move, topic, index, _ = json.loads(key or b"")
+        if move not in sources:
+            sources[move] = sources_of(state, move)
+        if value and source_id in sources[move]:
+            partition, (end, *transactions) = TopicPartition(topic, index), json.loads(value)
+            ends[partition] = max(end, ends.get(partition, 0))
+            found[partition] += (
+                (original, length, copy) for ranges in transactions for original, copy, length in ranges
+            )
+    by_copy = {each: sorted(span[::-1] for span in ranges) for each, ranges in found.items()}
+    return Copies({each: sorted(ranges) for each, ranges in found.items()}, by_copy, ends)
+
+
+class Writers:
+    """Reads the checkpoints at the first question, with a function that returns the result of :func:`read_both`."""
+
+    def __init__(self, read: Callable[[], tuple[Copies, Copies]]) -> None:
+        self._read = read
+
+    @cached_property
+    def _copies(self) -> tuple[Copies, Copies]:
+        return self._read()
 
     def is_unseen(self, partition: TopicPartition, offset: int, original: int) -> bool:
         """Whether a record of the target is another writer's, and the source lacked it when it got ``original``.
 
         False for a partition that no move has copied.
         """
-        if self._ranges is None:
-            self._ranges = run_with(self._read_both(), self._source, self._target)
-        forth, back = self._ranges
-        if partition not in forth or _translate(forth[partition], offset) is not None:
+        forth, back = self._copies
+        if partition not in forth.by_copy or _translate(forth.by_copy[partition], offset) is not None:
             return False
-        copy = _translate(back.get(partition, []), offset)
+        copy = _translate(back.by_original.get(partition, []), offset)
         return copy is None or copy > original
 
-    async def _read_both(self) -> tuple[_Ranges, _Ranges]:
-        source, target = self._source, self._target
-        return await self._read(source, target, by_copy=True), await self._read(target, source, by_copy=False)
-
-    async def _read(self, source: CopyClient, target: CopyClient, *, by_copy: bool) -> _Ranges:
-        state, _ = await try_state(target)
-        source_id = (await read_cluster(source)).cluster_id
-        found: _Ranges = defaultdict(list)
-        sources: dict[str, set[str | None]] = {}
-        for key, value in await read_checkpoints(target, self._wait_s) if state else ():
-            move, topic, index, _ = json.loads(key or b"")
-            if move not in sources:
-                sources[move] = sources_of(state, move)
-            if value and source_id in sources[move]:
-                found[TopicPartition(topic, index)] += (
-                    (copy, length, original) if by_copy else (original, length, copy)
-                    for ranges in json.loads(value)[1:]
-                    for original, copy, length in ranges
-                )
-        return {partition: sorted(ranges) for partition, ranges in found.items()}
+    def is_left_out(self, partition: TopicPartition, original: int) -> bool:
+        """Whether a run has passed a record of the source without copying it, although it is not a copy itself."""
+        forth, back = self._copies
+        return original < forth.copied_until.get(partition, 0) and all(
+            _translate(ranges.get(partition, []), original) is None for ranges in (forth.by_original, back.by_copy)
+        )
 
 
 def _translate(ranges: list[tuple[int, int, int]], offset: int) -> int | None:

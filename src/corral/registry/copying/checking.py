@@ -87,7 +87,7 @@ class SchemaCheck:
     def _depth(self) -> Depth:
         source, target = self.source, self.target
         if self.is_coming and source.is_known:
-            return Depth.NONE
+            return Depth.UNLISTED
         if not source.is_known or not (target.is_known or self._registers):
             return Depth.SAMPLE
         if not (source.is_listed and target.is_listed) or source.in_contexts:
@@ -97,7 +97,7 @@ class SchemaCheck:
             pairs = ((ours, target.find(name)) for name, ours in source.by_name.items())
             is_verbatim = all(theirs and is_same(ours, source, theirs, target, verbatim=True) for ours, theirs in pairs)
             self._is_verbatim = revisions, is_verbatim
-        return Depth.NONE if self._is_verbatim[1] else Depth.ALL
+        return Depth.UNLISTED if self._is_verbatim[1] else Depth.ALL
 
     def judge(self, sightings: Sightings) -> Findings:
         """Each warning comes only once for a topic. Raises SchemaError if a registry does not respond."""
@@ -107,9 +107,8 @@ class SchemaCheck:
             if (use.subject, id_of(use.mention)) in self.source.in_contexts:
                 self._warn(findings, use, "context", f"{use} of a context, and those are not compared")
             elif ours is None:
-                if not self.source.is_known and _looks_framed(use, samples):
-                    reason = f"{self.source.place} has no schemas, so it is not known whether consumers can read them"
-                    self._warn(findings, use, "source", f"it seems that {use}, but {reason}")
+                if _looks_framed(use, samples):
+                    self._warn(findings, use, "source", self._describe_unknown(use))
             elif (problem := self._compare(use, ours)) is None:
                 self._same.add(use)
             else:
@@ -127,6 +126,14 @@ class SchemaCheck:
             self._settled.add(use)
         self._register(findings, [(use, ours) for use, ours in missing if use.topic not in findings.errors])
         return findings
+
+    def _describe_unknown(self, use: Use) -> str:
+        lack = "lacks it" if self.source.is_known else "has no schemas"
+        message = (
+            f"it seems that {use}, but {self.source.place} {lack}, so it is not known whether consumers can read them"
+        )
+        is_named = not self.source.is_listed
+        return message if is_named else f"{message}; --from-registry names another registry for a move or a backup"
 
     def _warn(self, findings: Findings, use: Use, kind: str, message: str) -> None:
         if (use.topic, kind) not in self._warned:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from corral.registry.errors import RegistryError
 from corral.registry.formats.base import NESTING_MAX, Source
-from corral.registry.formats.parsing import parse
+from corral.registry.formats.parsing import is_equivalent, parse
 from corral.registry.records import AVRO
 from corral.schemas.framing import read_message_path
 from corral.schemas.kinds import Schema, SchemaError, make_avro, make_json, make_protobuf
@@ -60,9 +60,7 @@ def _has_same_text(ours: Known, source: Schemas, theirs: Known, target: Schemas)
         )
     except (RegistryError, ImportError):
         return False
-    return one.indexes == other.indexes and (
-        one.identity == other.identity or one.normalized == other.normalized or one.is_stored_as(other, normalize=True)
-    )
+    return is_equivalent(one, other)
 
 
 def _plain(schema: Known) -> object:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -24,6 +25,8 @@ _LIKELY_ID_MAX: Final = 1 << 24
 """Without a list of all ids, a larger one counts as binary data. Registries count from 1, or from 100,001."""
 _USES_MAX: Final = 10_000
 """Without such a list, binary data can look like any number of ids."""
+_UNLISTED_MAX: Final = 16
+"""Of each topic. With such a list, other ids only lead to one warning."""
 _SAMPLES_MAX: Final = 16
 _SAMPLE_BYTES: Final = 64 << 10
 _SAMPLED_FIRST_BYTES: Final = 256 << 10
@@ -33,8 +36,8 @@ _SAMPLED_SHARE: Final = 1 / 500
 class Depth(Enum):
     """How many records have to be looked at. A compressed batch must be unpacked for that."""
 
-    NONE = auto()
-    """Every id means the same on both sides."""
+    UNLISTED = auto()
+    """Every id of the source's registry means the same on both sides. A sample is searched for other ids."""
     SAMPLE = auto()
     """A registry is unknown, so the worst result is a warning."""
     ALL = auto()
@@ -61,6 +64,14 @@ class Sampler:
 
     def __init__(self) -> None:
         self._credits: dict[str, float] = {}
+        self._unlisted: defaultdict[str, set[bytes]] = defaultdict(set)
+
+    def takes_unlisted(self, use: Use) -> bool:
+        """Whether a use is among the first few of its topic whose ids the source's registry lacks."""
+        mentions = self._unlisted[use.topic]
+        if len(mentions) < _UNLISTED_MAX:
+            mentions.add(use.mention)
+        return use.mention in mentions
 
     def takes(self, topic: str, size: int) -> bool:
         credit = self._credits.get(topic, _SAMPLED_FIRST_BYTES) + size * _SAMPLED_SHARE
@@ -85,7 +96,7 @@ class Sightings:
 
     def add_batch(self, topic: str, batch: bytes | bytearray) -> None:
         """Raises ProtocolError."""
-        if self.depth is Depth.NONE or (self.depth is Depth.SAMPLE and not self._sampler.takes(topic, len(batch))):
+        if self.depth is not Depth.ALL and not self._sampler.takes(topic, len(batch)):
             return
         uses = (Use(topic, mention) for mention in mentions_in_batch(batch))
         # Reading the records is slow, so one batch has to give the samples.
@@ -115,6 +126,8 @@ class Sightings:
             return False
         source, name = self._source, id_of(use.mention)
         if name in source.by_name or (use.subject, name) in source.in_contexts:
-            return True
+            return self.depth is not Depth.UNLISTED
         is_likely = is_in_header(use.mention) or (isinstance(name, int) and 0 < name < _LIKELY_ID_MAX)
-        return is_likely and not (source.is_listed and source.is_known) and len(self.samples) < _USES_MAX
+        if is_likely and source.is_listed and source.is_known:
+            return self._sampler.takes_unlisted(use)
+        return is_likely and len(self.samples) < _USES_MAX

@@ -19,15 +19,17 @@ from corral.kafka.protocol.partitions import LATEST, TopicPartition
 from corral.kafka.records.keyed import keyed_batch
 from corral.registry.copying.known import Schemas
 from corral.registry.copying.meaning import find_collision
+from corral.registry.copying.registering import find_repairs
 from corral.registry.topic import topic_configs
 from corral.schemas.kinds import SchemaError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from corral.kafka.copying.client import CopyClient
     from corral.registry.copying.checking import Findings, SchemaCheck
     from corral.registry.copying.sightings import Sightings
+    from corral.registry.records import Change
 
 log = logging.getLogger("corral.move")
 
@@ -42,6 +44,8 @@ class SchemasTopic:
         self._partition = TopicPartition(name, 0)
         self._position = 0
         self._is_refused = False
+        self._recent: list[tuple[bytes | None, bytes | None]] | None = None
+        """The keys and values that were read since :meth:`register` began."""
 
     async def refresh(self) -> None:
         """Read the new records. A topic that this user may not read counts as empty."""
@@ -71,6 +75,8 @@ class SchemasTopic:
                 async for chunk in chunks:
                     for record in chunk.batches:
                         self.schemas.apply(record.key, record.value)
+                        if self._recent is not None:
+                            self._recent.append((record.key, record.value))
                     self._position = chunk.position
         except ClientError as error:
             if error.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
@@ -82,8 +88,8 @@ class SchemasTopic:
     async def register(self, findings: Findings) -> None:
         """Append the records of these findings, and read them back.
 
-        A registry reads them as those of another instance. If it gives out the same id at that moment, the caller's
-        next comparison finds an id with two schemas.
+        A registry reads them as those of another instance. If it has given out the same id or version in the moment
+        before, a further record puts its own schema back, and this fails.
         """
         client, (name, _) = self._client, self._partition
         if self._is_refused:
@@ -99,16 +105,26 @@ class SchemasTopic:
                 raise error(f"cannot register schemas in {self.schemas.place}: {BrokerError(result.error_code)}")
             return result.base_offset
 
-        last = -1
-        for change in findings.changes:
-            last = await client.call(partial(append, keyed_batch([change], client.wall_ms())))
-
-        async def read_back() -> None:
+        async def read_back(last: int) -> None:
             await self._refresh()
             if self._position <= last:
                 raise UnavailableError(f"an open transaction hides the new records of {self.schemas.place}")
 
-        await client.retry(read_back)
+        async def write(changes: Iterable[Change]) -> None:
+            last = -1
+            for change in changes:
+                last = await client.call(partial(append, keyed_batch([change], client.wall_ms())))
+            await client.retry(partial(read_back, last))
+
+        recent: list[tuple[bytes | None, bytes | None]] = []
+        self._recent = recent
+        try:
+            await write(findings.changes)
+        finally:
+            self._recent = None
+        if repairs := find_repairs(findings.changes, recent):
+            await write(repairs)
+            raise CopyError(f"another client has registered a schema in {self.schemas.place} meanwhile: try again")
         for added in findings.added:
             log.info("registered in %s: %s", self.schemas.place, added)
 

@@ -17,6 +17,7 @@ from corral.move import aborted_copies, cutover, cutover_decisions, cutover_risk
 from corral.move.copy import copier, loop_prevention, other_writers, time_rules, writing
 from corral.move.refresh import deciding
 from corral.move.refresh.model import Adopt
+from corral.move.verify import comparing
 from corral.ops.backup import appending, archive, records, restoring
 from corral.registry.copying import checking
 from corral.simulation.move.applications import REPLACED, STAMPED, TRIMMED
@@ -158,6 +159,11 @@ def late_copies_are_not_named(patch):
     patch.setattr(other_writers.OtherWriters, "_check_order", nothing)
 
 
+def verify_overlooks_missing_records(patch):
+    patch.setattr(comparing.Comparison, "add_missing", lambda *_: None)
+    patch.setattr(comparing, "_find_missing", lambda *_, **__: comparing.Comparison())
+
+
 def cutover_passes_records_before_the_first_copy(patch):
     patch.setattr(
         cutover,
@@ -207,6 +213,7 @@ def a_move_appends_to_any_registry(patch):
         slow(backup_hides_deleted_offsets, replace(BACKUP, topics=(TRIMMED,)), "Accounted"),
         slow(backups_overwrite_each_other, replace(BACKUP, overlaps=True), ""),
         slow(late_copies_win, OPERATOR, "Newest"),
+        slow(verify_overlooks_missing_records, OPERATOR, "Verified"),
         soak(late_copies_are_not_named, OPERATOR, "Order"),
         soak(cutover_passes_records_before_the_first_copy, OPERATOR, "Group"),
         soak(cutover_sets_a_group_back_silently, OPERATOR, "Group"),

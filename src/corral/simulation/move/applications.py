@@ -59,6 +59,8 @@ class Applications:
         """What was committed, also if it is deleted by now."""
         self.former_logs: list[list[Record]] = []
         """Those of the deleted topics with the name REPLACED."""
+        self._existing: set[TopicPartition] = set()
+        """Partitions that were seen. No tool deletes one."""
         self._replicas = replicas
         self._rng = rng
         self._numbers = numbers
@@ -98,6 +100,7 @@ class Applications:
         """Delete a topic, and wait until it is gone."""
         self._tell(f"deletes {topic}")
         await self._insist(lambda: delete_topics(self.client, [topic]), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        self._existing.clear()
 
     async def _send(self, producer: Producer, partition: TopicPartition) -> list[Record]:
         rng, numbers = self._rng, [next(self._numbers) for _ in range(self._rng.randint(1, 4))]
@@ -156,6 +159,8 @@ class Applications:
 
     async def has(self, partition: TopicPartition) -> bool:
         """Whether a partition exists. The controller knows that first."""
+        if partition in self._existing:
+            return True
         client, wanted = self.client, MetadataRequestTopic(name=partition.topic)
         request = MetadataRequest(topics=[wanted], allow_auto_topic_creation=False)
 
@@ -164,7 +169,9 @@ class Applications:
             response = await (await client.broker(await client.controller_id())).request(request, MetadataResponse)
             return partition.partition < len(response.topics[0].partitions)
 
-        return await client.retry(ask)
+        if exists := await client.retry(ask):
+            self._existing.add(partition)
+        return exists
 
     async def offsets(self, partition: TopicPartition) -> OffsetRange:
         """The log start offset and the high watermark."""
@@ -178,8 +185,12 @@ class Applications:
 
     async def read(self, partition: TopicPartition, *, committed: bool = True) -> list[Record]:
         """All records up to the present high watermark. With ``committed`` it waits for open transactions."""
-        (position, end), backoff = await self.offsets(partition), self.client.backoff()
-        records: list[Record] = []
+        # Only a new leader among several replicas may send an outdated high watermark, which ListOffsets would refuse.
+        if self._replicas == 1 and (polled := await poll(self.client, partition, 0, committed=committed)):
+            records, position, end = polled.records, polled.position, polled.high_watermark
+        else:
+            records, (position, end) = [], await self.offsets(partition)
+        backoff = self.client.backoff()
         while position < end:
             polled = await poll(self.client, partition, position, committed=committed)
             if polled is None:

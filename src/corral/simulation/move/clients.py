@@ -132,6 +132,7 @@ class Polled(NamedTuple):
     position: int
     end: int
     """Up to where this consumer can read now."""
+    high_watermark: int
 
 
 async def poll(client: KafkaClient, partition: TopicPartition, position: int, *, committed: bool) -> Polled | None:
@@ -160,6 +161,6 @@ async def poll(client: KafkaClient, partition: TopicPartition, position: int, *,
             elif not begun:
                 records += read_records(batches[start : start + header.size], header)
         end = stable_end(data) if committed else data.high_watermark
-        return Polled([record for record in records if record.offset >= position], after, end)
+        return Polled([record for record in records if record.offset >= position], after, end, data.high_watermark)
 
     return await client.retry(attempt)

@@ -27,6 +27,7 @@ class Invariant(StrEnum):
     ORDER = "Order"
     READABLE = "Readable"
     REGISTRY = "Registry"
+    VERIFIED = "Verified"
 
 
 DESCRIPTIONS: Final = {
@@ -41,6 +42,7 @@ DESCRIPTIONS: Final = {
     Invariant.ORDER: "A run names each partition in which a copy follows a newer record of another writer.",
     Invariant.READABLE: "Consumers read a copy with the schema of its original, or a command has said why not.",
     Invariant.REGISTRY: "No command gives a registry two schemas for one id, or two ids for one version.",
+    Invariant.VERIFIED: "Where verify finds no difference, consumers get the source's records and schemas.",
 }
 
 

@@ -39,13 +39,15 @@ from corral.simulation.move.shop import (
 )
 from corral.simulation.move.story import Story
 from corral.simulation.move.terminal import RepeatError, Terminal
+from corral.simulation.move.verifying import Snapshot, Verified, has_all, has_newest, verify
 from corral.simulation.world.computer import EPOCH_MS
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Sequence
+    from collections.abc import Awaitable, Callable, Mapping, Sequence
 
     from corral.kafka.copying.client import CopyClient
     from corral.kafka.protocol.partitions import TopicPartition
+    from corral.kafka.records.batch import Record
     from corral.simulation.move.applications import Applications
     from corral.simulation.move.clusters import Clusters
 
@@ -107,6 +109,7 @@ class Operator(Story):
             self._change_schema: 2,
             self._back_up: 1,
             self._restore: 1,
+            self._verify: 2,
         }
         await self._open_shop()
         for step in self.rng.choices(list(steps), list(steps.values()), k=self.scenario.steps):
@@ -338,6 +341,34 @@ class Operator(Story):
             if promoted:
                 self._count("promoted")
 
+    async def _verify(self) -> None:
+        direction = self._back if self._back.topics and self.rng.random() < 0.4 else self._forth
+        ours, theirs = await Snapshot.read(direction.source), await Snapshot.read(direction.target)
+
+        async def run(old: CopyClient, new: CopyClient) -> Verified:
+            source, target = (new, old) if direction.is_back else (old, new)
+            return await verify(source, target, _MOVE, ours, theirs)
+
+        verified = await self.terminal.run(f"move verify to {self._name(direction.target)}", run, 100)
+        self._tell(f"the same: {', '.join(map(str, verified.same))}")
+        if verified.different:
+            self._count("verified as different")
+        records, returning = self._ledger.records, (self._forth if direction.is_back else self._back).topics
+        for partition in verified.same:
+            self._count("verified as the same")
+            log, copy = ours.numbers(partition), theirs.numbers(partition)
+            if partition.topic == PRICES:
+                may_overwrite = LateCopies.APPEND in direction.choices
+                is_same = has_newest(log, copy, records, may_overwrite=may_overwrite)
+            else:
+                is_same = has_all(log, copy, needs_order=partition.topic not in returning)
+            require(is_same, Invariant.VERIFIED, f"{partition} has {log} at the source, and {copy} at the target")
+        said = " ".join([*verified.findings.errors.values(), *verified.findings.warnings])
+        if self._registries and SCHEMAS not in verified.findings.errors:
+            served = {row["id"]: row["schema"] for row in await read_registry(self._registries[direction.target])}
+            for partition in (each for each in verified.same if each.topic not in said):
+                self._check_schemas(direction, ours.logs[partition], served, Invariant.VERIFIED)
+
     # Groups.
 
     async def _cut_over(self) -> None:
@@ -473,6 +504,7 @@ class Operator(Story):
                 if await direction.source.has(PARTITIONS[0]._replace(topic=topic)):
                     await self._check_run(direction, RunOptions(_MOVE, [topic], once=True))
             await self._check_readable(direction)
+        await self._verify()
 
     async def _check_readable(self, direction: _Direction) -> None:
         if not self._registries:
@@ -486,12 +518,13 @@ class Operator(Story):
             if any(partition.topic in line and _UNKNOWN_REGISTRY in line for line in self._said):
                 self._count("unknown registry named")
                 continue
-            for record in await read_log(direction.target, partition):
-                number, written = number_of(record), self._ledger.records[number_of(record)]
-                if written.schema is not None and written.cluster is direction.source:
-                    found = served.get(schema_id_of(record))
-                    require(
-                        found == written.schema,
-                        Invariant.READABLE,
-                        f"{number} is read as {found}, not {written.schema}",
-                    )
+            self._check_schemas(direction, await read_log(direction.target, partition), served, Invariant.READABLE)
+
+    def _check_schemas(
+        self, direction: _Direction, log: Sequence[Record], served: Mapping[str | int, str | int], invariant: Invariant
+    ) -> None:
+        for record in log:
+            number, written = number_of(record), self._ledger.records[number_of(record)]
+            if written.schema is not None and written.cluster is direction.source:
+                found = served.get(schema_id_of(record))
+                require(found == written.schema, invariant, f"{number} is read as {found}, not {written.schema}")

@@ -33,7 +33,7 @@ TOPICS: Final = {
     SCHEMAS: NewTopic(1, 1, {"cleanup.policy": "compact"}),
 }
 PARTITIONS: Final = (TopicPartition(ORDERS, 0), TopicPartition(ORDERS, 1), TopicPartition(PRICES, 0))
-_REGISTRY: Final = TopicPartition(SCHEMAS, 0)
+REGISTRY: Final = TopicPartition(SCHEMAS, 0)
 _FIRST_KEY: Final = 1 << 24
 """Keys are numbers of 8 bytes that begin as a frame with the schema id 1 does."""
 _KEYS: Final = 4
@@ -62,7 +62,7 @@ async def read_log(cluster: Applications, partition: TopicPartition) -> list[Rec
 
 async def read_registry(cluster: Applications) -> list[dict[str, str | int]]:
     """The versions in a cluster's registry. Raises ViolationError if they contradict each other."""
-    rows = [json.loads(record.value or b"") for record in await read_log(cluster, _REGISTRY)]
+    rows = [json.loads(record.value or b"") for record in await read_log(cluster, REGISTRY)]
     for unique, meaning in ((("id",), "schema"), (("subject", "version"), "id")):
         pairs = {(*(row[name] for name in unique), row[meaning]) for row in rows}
         require(len({pair[:-1] for pair in pairs}) == len(pairs), Invariant.REGISTRY, f"{SCHEMAS} has {rows}")
@@ -80,7 +80,7 @@ async def register(cluster: Applications, subject: str, text: str, time_ms: int)
         key = {"keytype": "SCHEMA", "subject": subject, "version": version, "magic": 1}
         value = {"subject": subject, "version": version, "id": number, "schema": text, "deleted": False}
         encoded = [json.dumps(each, separators=(",", ":")).encode() for each in (key, value)]
-        await cluster.produce(_REGISTRY, [Record(0, time_ms, encoded[0], encoded[1])])
+        await cluster.produce(REGISTRY, [Record(0, time_ms, encoded[0], encoded[1])])
     return int(number)
 
 

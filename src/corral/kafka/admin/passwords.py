@@ -112,7 +112,7 @@ async def verify_passwords(
             raise ClientError(f"cannot verify the password of {user} at {address}: {error}") from None
         finally:
             if connection is not None:
-                connection.close()
+                connection.discard()
 
     async def work() -> None:
         for user in waiting:

@@ -385,6 +385,20 @@ class BrokerConnection(asyncio.BufferedProtocol):
         """Give the connection up."""
         self._transport.abort()
 
+    def discard(self) -> None:
+        """Close a connection that will not be touched again, so that its buffers are freed at once.
+
+        asyncio's TLS transport keeps its protocol after the end. That cycle would hold 350 kB until a collection.
+        """
+        self.close()
+        self._cancel_timers()
+        del self._transport
+
+    def _cancel_timers(self) -> None:
+        for timer in (self._timer, self._session_end):
+            if timer is not None:
+                timer.cancel()
+
     # What the event loop calls.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -402,9 +416,7 @@ class BrokerConnection(asyncio.BufferedProtocol):
             self._loss = exc
         if self._raw_token is not None:
             _resolve(self._raw_token, None)
-        for timer in (self._timer, self._session_end):
-            if timer is not None:
-                timer.cancel()
+        self._cancel_timers()
         waiting, self._waiting = self._waiting, deque()
         for *_, done in waiting:
             done(None)

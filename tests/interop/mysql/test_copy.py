@@ -287,11 +287,13 @@ def test_people_create_what_the_target_does_not_know(pair: tuple[Database, Datab
 def test_a_missing_row_stops_the_task_until_it_is_back(pair: tuple[Database, Database]) -> None:
     source, target = pair
     source.run("CREATE DATABASE c", "CREATE TABLE c.t (id INT PRIMARY KEY, v INT)", "INSERT INTO c.t VALUES (1, 1)")
+    # An empty table would get a snapshot, if the task looks at it before the conflict.
+    source.run("INSERT INTO c.t VALUES (9, 9)")
     task = Task(source, target, "missing", include=("c",))
     with task:
         task.catch_up()
-        target.run("DELETE FROM c.t")
-        source.run("UPDATE c.t SET v = 2")
+        target.run("DELETE FROM c.t WHERE id = 1")
+        source.run("UPDATE c.t SET v = 2 WHERE id = 1")
         source.run("INSERT INTO c.t VALUES (5, 5)")
         with pytest.raises(ConflictError, match=r"1 of 1 rows are missing: UPDATE .* start the task again"):
             task.catch_up()
@@ -299,7 +301,7 @@ def test_a_missing_row_stops_the_task_until_it_is_back(pair: tuple[Database, Dat
     target.run("INSERT INTO c.t VALUES (1, 7)")
     with task.skipping():
         task.catch_up()
-    assert target.run("SELECT * FROM c.t ORDER BY id") == ((1, 7), (5, 5))
+    assert target.run("SELECT * FROM c.t ORDER BY id") == ((1, 7), (5, 5), (9, 9))
     target.run("UPDATE c.t SET v = 2 WHERE id = 1")
     with task:
         task.catch_up()

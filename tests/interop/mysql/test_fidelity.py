@@ -502,7 +502,7 @@ def test_a_repair_exchanges_unique_values(shop: Shop) -> None:
     shop.run("CREATE TABLE t (id INT PRIMARY KEY, u INT UNIQUE)", "INSERT INTO t VALUES (1, 1), (2, 2)")
     with shop.task() as task:
         task.catch_up()
-        shop.at_target("DELETE FROM @@.t", "INSERT INTO @@.t VALUES (1, 2), (2, 1)")
+        shop.at_target("BEGIN", "DELETE FROM @@.t", "INSERT INTO @@.t VALUES (1, 2), (2, 1)", "COMMIT")
         with closing(Repair(task.settings, LIMIT_S)) as repair:
             assert [repair.correct(result) for result in compare(task.settings, 0, lambda *_: None)] == [2]
         shop.assert_same(task, "t")

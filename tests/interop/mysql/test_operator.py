@@ -119,9 +119,12 @@ class Shop(Task):
         return read_position(json.loads(text)["gtids"])
 
     def wait_for_next_second(self):
-        """The times of a table are whole seconds."""
-        is_later = f"SELECT 1 FROM corral_replicator.tasks WHERE name = '{self.name}' AND NOW() > changed"
-        wait_until(lambda: self.target.run(is_later))
+        """The times of a table are whole seconds, of a clock that is some milliseconds late."""
+        tasks, is_own = "corral_replicator.tasks", f"name = '{self.name}'"
+        # The last commit of a run that has been stopped may still be on its way. This waits for it, or refuses it.
+        self.target.run(f"UPDATE {tasks} SET runner = runner + 1, changed = changed WHERE {is_own}")
+        is_later = "FLOOR(UNIX_TIMESTAMP(NOW(6)) - 0.05) > UNIX_TIMESTAMP(changed)"
+        wait_until(lambda: self.target.run(f"SELECT 1 FROM {tasks} WHERE {is_own} AND {is_later}"))
 
     def logs(self, caplog, text):
         """Run until the log has a text."""
@@ -325,9 +328,9 @@ def test_a_restart_of_the_target_hides_no_reload(shop):
     task = shop(*KEYED)
     task.copy()
     task.tamper("TRUNCATE t", "INSERT INTO t (id) VALUES (3)")
-    ((loaded_s,),) = task.tamper("SELECT UNIX_TIMESTAMP()")
     task.target.kill(signal.SIGTERM)
-    wait_until(lambda: task.source.run(f"SELECT 1 FROM DUAL WHERE UNIX_TIMESTAMP() > {loaded_s}"))
+    ((ended_s,),) = task.source.run("SELECT UNIX_TIMESTAMP()")
+    wait_until(lambda: task.source.run(f"SELECT 1 FROM DUAL WHERE UNIX_TIMESTAMP() > {ended_s}"))
     task.target.start()
     task.stops("2 rows are missing")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import pymysql
 
@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
     from corral.mysql.schema.shapes import Shape
     from corral.mysql.servers import Server
+
+_WELL_FILLED_ROWS: Final = 1000
 
 
 class Identity(NamedTuple):
@@ -98,8 +100,8 @@ class Marks:
         """How many rows each table has at least. With this, ``has_rows`` rarely changes in a busy table."""
         self.written: set[TableName] = set()
         """The tables that the task has written to since it has inspected them. This is not stored."""
-        self.growth: dict[TableName, int] = {}
-        """The task's inserts less its deletes since then, for the tables that had rows at that time."""
+        self.well_filled: set[TableName] = set()
+        """Those of them that have so many rows that :meth:`note_inserts` may be left out. That saves time."""
 
     def load(self, marks: Mapping[TableName, Mark]) -> None:
         """Take what the previous run has committed."""
@@ -121,15 +123,27 @@ class Marks:
         else:
             self._marks[table] = mark
         self._least_rows.pop(table, None)
+        self.well_filled.discard(table)
         self._touched.add(table)
+
+    def note_inserts(self, table: TableName, count: int) -> None:
+        """Note that the task has inserted rows."""
+        self.written.add(table)
+        self.count_rows(table, count)
+        if self._least_rows.get(table, 0) >= _WELL_FILLED_ROWS:
+            self.well_filled.add(table)
+
+    def forget_writes(self, table: TableName) -> None:
+        """Note that a table has been inspected."""
+        self.written.discard(table)
+        self.well_filled.discard(table)
 
     def count_rows(self, table: TableName, added: int | None) -> None:
         """Note that the task has inserted rows, or deleted some (negative). None: it may have deleted all."""
+        self.well_filled.discard(table)
         mark = self._marks.get(table)
         if mark is None:
             return
-        if (growth := self.growth.pop(table, None)) is not None and added is not None:
-            self.growth[table] = growth + added
         least = 0 if added is None else self._least_rows.get(table, int(mark.has_rows)) + added
         self._least_rows[table] = least if least > 0 else 0
         if mark.has_rows != (least > 0):

@@ -15,7 +15,6 @@ from corral.mysql.findings import raise_for_errors
 from corral.mysql.schema.definitions import show_create_table
 from corral.mysql.schema.shapes import PRIMARY, is_index, part_definitions, read_source_shape, read_target_shape
 from corral.mysql.schema.statement_tokens import with_other_names
-from corral.mysql.servers import quoted
 from corral.mysql.sinks.database.checkpoints import read_other_marks
 from corral.mysql.sinks.database.marks import Identity, Mark, count_replacing_statements, has_rows, read_identities
 from corral.mysql.sinks.database.ownership import (
@@ -161,17 +160,13 @@ class TableWatch:
                 self.doubt(name, REFILLED)
             elif change is Change.REPLACED:
                 is_loaded = table in loaded and not self._is_altered_by_person(name, mark)
-                is_suspect = is_loaded or self._has_lost_last_row(name) or self._has_only_new_rows(table)
-                self.doubt(name, REPLACED, is_suspect=is_suspect)
+                self.doubt(name, REPLACED, is_suspect=is_loaded or self._has_lost_last_row(name))
             elif mark.doubt and name not in self.doubts:
                 self.doubts[name] = next(self._numbers)
             if table in self._marks.written or name in changes or table not in self._last_rows:
                 self._last_rows[table] = self._find_last_row(table)
             self._inspected_at[table] = self._statements
-            self._marks.written.discard(table)
-            self._marks.growth.pop(table, None)
-            if sighting.has_rows:
-                self._marks.growth[table] = 0
+            self._marks.forget_writes(table)
         return changes
 
     def _find_loaded(self, tables: Collection[TableName], seen: Mapping[TableName, Sighting]) -> set[TableName]:
@@ -212,11 +207,6 @@ class TableWatch:
             if error.args[0] not in _OF_OTHER_DEFINITIONS:
                 raise
             return False
-
-    def _has_only_new_rows(self, table: TableName) -> bool:
-        """Whether a copy has no more rows than the task has added since the last inspection. This needs no key."""
-        growth = self._marks.growth.get(table, 0)
-        return growth > 0 and not self._target.query(f"SELECT 1 FROM {quoted(*table)} LIMIT {growth}, 1")
 
     def refuse_reloaded(self, names: Collection[TableName], seen: Mapping[TableName, Sighting]) -> None:
         """Raises ReplicationError if tables were loaded again since the checkpoint."""

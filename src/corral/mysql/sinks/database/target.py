@@ -224,7 +224,6 @@ class Target:
             is_parent: whether foreign keys refer to the table. Then the order of deleted rows matters.
         """
         writer = self.tables.writer(event.table, name)
-        self.marks.written.add(name)
         # With cascades in the log, the target must not make its own: they are not always the source's.
         checks = event.checks_foreign_keys and has_parents and not event.logs_cascades
         if not checks and not event.logs_cascades:
@@ -234,9 +233,11 @@ class Target:
             is_update = event.change is Change.UPDATE
             self._rows.update(writer.identities(chain.from_iterable(event.rows) if is_update else event.rows))
         if event.change is Change.INSERT:
-            self.marks.count_rows(name, len(event.rows))
+            if name not in self.marks.well_filled:
+                self.marks.note_inserts(name, len(event.rows))
             self._insert(writer, event, checks=checks)
             return
+        self.marks.written.add(name)
         if event.change is Change.DELETE:
             self.marks.count_rows(name, -len(event.rows))
         for before, after in event.images:

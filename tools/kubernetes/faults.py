@@ -63,8 +63,16 @@ def full_disk(release):
 def _fill_disk(release):
     """The broker ends, and restarts on its reserve."""
     restarts = release.pods()["shop-kafka-1"].restarts
-    release.attempt(f"kubectl exec shop-kafka-1 -- sh -c 'cat /dev/zero >>{_DATA}/dump'")
-    release.wait(lambda pods: pods["shop-kafka-1"].restarts > restarts, "the broker ends")
+    # A deleted topic frees its space a little later. What the next start takes from the reserve must stay free.
+    fill = f"test -s {_DATA}/corral-reserve && cat /dev/zero >>{_DATA}/dump"
+
+    def has_ended(pods):
+        if pods["shop-kafka-1"].restarts > restarts:
+            return True
+        release.attempt(f"kubectl exec shop-kafka-1 -- sh -c '{fill}'")
+        return False
+
+    release.wait(has_ended, "the broker ends")
     release.wait_for_output(_METRICS, "storage_full_directories 1")
 
 

@@ -31,7 +31,9 @@ from corral.mysql.sinks.avro.declared_columns import DeclaredColumns
 from corral.mysql.sinks.avro.encoder import AvroEncoder
 from corral.mysql.sinks.avro.names import adjust_namespace
 from corral.mysql.sinks.avro.schemas import to_avro, to_connect
+from corral.mysql.sinks.avro.subjects import Subjects
 from corral.mysql.tasks.secrets import Vault, hide, keep_secrets
+from corral.system import timeouts
 from corral.timeline.changes import read_images
 from corral.timeline.decoding import make_decoder
 from corral.timeline.errors import SpecificationError
@@ -271,6 +273,25 @@ def test_the_timeline_converts_the_types_of_connect_on_request(tmp_path: Any) ->
     assert stored_rows(tmp_path, "SELECT __time::DATE::VARCHAR, day, n") == [("2024-03-15", "2024-03-15", 2)]
     with pytest.raises(SpecificationError, match="changes = true"):
         short(format=AVRO | {"connect_types": True})
+
+
+def test_a_silent_registry_holds_up_the_verification_only_briefly(monkeypatch: pytest.MonkeyPatch) -> None:
+    waits = []
+
+    def time_out(*_: Any, timeout_s: float, **__: Any) -> None:
+        waits.append(timeout_s)
+        raise TimeoutError
+
+    with json_server(lambda *_: {"id": 1}) as url:
+        subjects = Subjects(AvroFormat(f"{url},{url}/other"))
+        assert subjects.register("s", '"int"') == 1
+        assert not subjects.has_lost_ids()
+    monkeypatch.setattr("corral.schemas.registry_access.fetch", time_out)
+    with pytest.raises(UnreachableError):
+        subjects.has_lost_ids()
+    assert waits == [timeouts.query_s()] * 2
+    # The records go on with the ids that the task has.
+    assert subjects.register("s", '"int"') == 1
 
 
 def test_the_file_of_a_registry_may_exist_only_on_the_workers(tmp_path: Any) -> None:

@@ -92,9 +92,12 @@ def register(
     return _registered(_find_or_add(registry, subject, draft.body(known), normalize))
 
 
-def look_up(registry: str, subject: str, body: dict[str, Any], normalize: bool = False) -> dict[str, Any]:
+def look_up(
+    registry: str, subject: str, body: dict[str, Any], normalize: bool = False, *, timeout_s: float | None = None
+) -> dict[str, Any]:
     """The version of a subject that has a schema. Raises SchemaError: UnknownSchemaError if there is none."""
-    return _ask_registry(registry, _subject_path(subject) + "?normalize=true" * normalize, UnknownSchemaError, body)
+    path = _subject_path(subject) + "?normalize=true" * normalize
+    return _request(registry, path, UnknownSchemaError, body, dict, timeout_s=timeout_s)
 
 
 def check_compatibility(registry: str, subject: str, body: dict[str, Any], normalize: bool = False) -> list[str]:
@@ -283,10 +286,11 @@ def _request(
     kind: type[T],
     *,
     method: str | None = None,
+    timeout_s: float | None = None,
 ) -> T:
     """Raises ``not_found`` for status 404, SchemaError if it refuses a change, else RegistryUnreachableError."""
     method = method or ("GET" if body is None else "POST")
-    name, status, content = reply = send(registry, method, path, body)
+    name, status, content = reply = send(registry, method, path, body, timeout_s)
     is_refused = method != "GET" and status in (HTTPStatus.CONFLICT, HTTPStatus.UNPROCESSABLE_ENTITY)
     if is_refused or (method == "DELETE" and status == HTTPStatus.NOT_FOUND):
         what = {"POST": "schema", "PUT": "change", "DELETE": "deletion"}[method]

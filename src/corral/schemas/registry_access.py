@@ -85,7 +85,7 @@ class _Instances:
                 log.warning("the former settings for the schema registry stay in force: %s", error)
         return self._settings
 
-    def send(self, method: str, path: str, body: dict[str, Any] | None) -> Reply:
+    def send(self, method: str, path: str, body: dict[str, Any] | None, timeout_s: float | None = None) -> Reply:
         settings, failures = self.settings(), []
         if method != "GET" and self._preferred is None and len(settings.urls) > 1:
             # A read gives up on a silent instance much sooner than a change does.
@@ -93,7 +93,7 @@ class _Instances:
                 self.send("GET", "schemas/types", None)
         for url in sorted(settings.urls, key=lambda url: url != self._preferred):
             try:
-                reply = _exchange(settings, url, method, path, body)
+                reply = _exchange(settings, url, method, path, body, timeout_s)
             except RegistryUnreachableError as error:
                 failures.append(str(error))
             else:
@@ -126,16 +126,23 @@ def has_credentials(address: str) -> bool:
     return login is not None or (tls is not None and tls.has_key) or any(redact_url(url) != url for url in urls)
 
 
-def send(address: str, method: str, path: str, body: dict[str, Any] | None = None) -> Reply:
-    """Send a request to a registry. Blocks. Raises RegistryUnreachableError if no instance serves it."""
+def send(
+    address: str, method: str, path: str, body: dict[str, Any] | None = None, timeout_s: float | None = None
+) -> Reply:
+    """Send a request to a registry. Blocks. Raises RegistryUnreachableError if no instance serves it.
+
+    ``timeout_s`` is for each instance. By default it depends on the method.
+    """
     try:
         instances = _instances(address)
     except SchemaError as error:
         raise RegistryUnreachableError(str(error)) from None
-    return instances.send(method, path, body)
+    return instances.send(method, path, body, timeout_s)
 
 
-def _exchange(settings: _Settings, url: str, method: str, path: str, body: dict[str, Any] | None) -> Reply:
+def _exchange(
+    settings: _Settings, url: str, method: str, path: str, body: dict[str, Any] | None, timeout_s: float | None
+) -> Reply:
     sender = f"the schema registry at {redact_url(url)}"
     headers = {} if body is None else {"Content-Type": _MEDIA_TYPE}
     if login := _login_for(settings, url):
@@ -146,7 +153,7 @@ def _exchange(settings: _Settings, url: str, method: str, path: str, body: dict[
             None if method == "GET" else b"" if body is None else json.dumps(body).encode(),
             headers,
             method=method,
-            timeout_s=timeouts.query_s() if method == "GET" else _CHANGE_TIMEOUT_S,
+            timeout_s=timeout_s or (timeouts.query_s() if method == "GET" else _CHANGE_TIMEOUT_S),
             max_bytes=_RESPONSE_BYTES_MAX,
             context=None if settings.tls is None else settings.tls.current(),
         )

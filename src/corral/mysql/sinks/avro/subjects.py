@@ -12,6 +12,7 @@ from corral.mysql.sinks.avro.names import adjust_name, adjust_namespace
 from corral.mysql.sinks.avro.schemas import row_schema, to_connect
 from corral.schemas import registry
 from corral.schemas.kinds import SchemaError, SchemaUnavailableError, UnknownSchemaError
+from corral.system import timeouts
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -67,7 +68,9 @@ class Subjects:
         subject, schema = entry = next(iter(self._ids))
         known = self._ids[entry] = self._ids.pop(entry)
         with waiting_for_registry(), suppress(UnknownSchemaError):
-            if registry.look_up(self._format.registry, subject, {"schema": schema}).get("id") == known:
+            # With the usual timeout, two silent instances would hold up the run until it counts as stuck.
+            found = registry.look_up(self._format.registry, subject, {"schema": schema}, timeout_s=timeouts.query_s())
+            if found.get("id") == known:
                 return False
         self._ids.clear()
         return True

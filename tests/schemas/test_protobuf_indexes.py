@@ -6,6 +6,8 @@ import json
 import pytest
 from google.protobuf.descriptor_pb2 import FileDescriptorSet
 
+from corral.cli.messaging.records.schema_options import Decoders, Encoders, SchemaOptions
+from corral.kafka.records.json_lines import JsonPart
 from corral.schemas.collection import Schemas
 from corral.schemas.encoding import Encoder
 from corral.schemas.kinds import SchemaError, make_protobuf_of_descriptors, make_schema
@@ -68,6 +70,25 @@ def test_the_records_of_releases_are_read_by_an_option(registry, monkeypatch):
     monkeypatch.setenv("CORRAL_PROTOBUF_INDEXES", "old")
     with pytest.raises(SchemaError, match="java or protoc"):
         read(Schemas(registry), framed(1, 2))
+
+
+def test_produce_refuses_what_consume_would_read_as_another_message(registry, monkeypatch):
+    def options(schema_id):
+        return SchemaOptions(Schemas(registry), {"value": schema_id}, {"value": "Order.Refunded"})
+
+    def encoders(given):
+        monkeypatch.setattr(given.known, "encoder", lambda *_: None)
+        return Encoders(given, "t", has_id_in_header=False)
+
+    monkeypatch.setenv("CORRAL_PROTOBUF_INDEXES", "protoc")
+    with pytest.raises(SchemaError, match="unset the variable"):
+        encoders(options("1"))
+    line = JsonPart("value", json.dumps(REFUND), 1, "Order.Refunded")
+    with pytest.raises(SchemaError, match="unset the variable"):
+        encoders(SchemaOptions(Schemas(registry), {}, {})).encode_part(line)
+    # A text that declares the entry of the map is counted alike in both ways.
+    assert encoders(options("2")).encode_value(REFUND) == framed(2, 2)
+    assert Decoders(options("1"), "t").decode("value", framed(1, 2), ()).value == REFUND
 
 
 def descriptor_set(text):

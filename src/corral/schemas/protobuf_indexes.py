@@ -124,6 +124,10 @@ class Locator:
         """Whether protoc gives this path to another message than Java."""
         return path in self._others
 
+    def misreads(self, path: Path) -> bool:
+        """Whether the environment makes it read a record with this path of Java as another message."""
+        return self._counting == "protoc" and self.is_ambiguous(path)
+
     def __call__(self, path: Path, data: bytes | None = None, *, is_stored: bool = True) -> Location:
         """``is_stored`` says that the schema is the registry's text for the record's id.
 

@@ -16,6 +16,7 @@ from corral.schemas.files import SchemaFile, read_schema_file
 from corral.schemas.framing import frame_in_headers, header_name, write_frame
 from corral.schemas.json_values import Cell, to_json
 from corral.schemas.kinds import SchemaError, UnknownSchemaError
+from corral.schemas.protobuf_indexes import COUNTING_VARIABLE
 from corral.schemas.registry import find_guid, find_latest, register
 
 if TYPE_CHECKING:
@@ -127,6 +128,7 @@ class Encoders:
         return self._place_id(part, Encoder(file.schema, path, write_frame(schema_id, file.schema.kind, path)))
 
     def _place_id(self, part: str, encoder: Encoder) -> Encoder:
+        _require_readable(encoder)
         registry = self._options.known.registry
         if not self.has_id_in_header or registry is None or not encoder.prefix:
             return encoder
@@ -174,7 +176,18 @@ class Encoders:
                 encoder = known.encoder_by_header(part.name, frame)
             elif part.schema_id is not None:
                 encoder = known.encoder_by_id(part.schema_id, part.message)
+                _require_readable(encoder)
         return None if encoder is None else encoder.encode(part.text)
+
+
+def _require_readable(encoder: Encoder) -> None:
+    """Records get Java's indexes, so ``consume`` in the same environment would print another message."""
+    locator = encoder.schema.locator
+    if encoder.prefix and locator is not None and locator.misreads(encoder.message_path):
+        raise SchemaError(
+            f"with {COUNTING_VARIABLE}=protoc, this Protobuf message would be read as another one:"
+            " unset the variable to write it, and to read the new records"
+        )
 
 
 class Decoders:

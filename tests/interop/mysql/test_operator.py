@@ -14,6 +14,7 @@ from contextlib import ExitStack, closing
 from dataclasses import replace
 from functools import cache
 
+import pymysql
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient
@@ -21,11 +22,12 @@ from confluent_kafka.admin import AdminClient
 from corral.cli.replicator.verify import verify_task
 from corral.kafka.admin.cluster import describe_topics
 from corral.mysql.checks.task import check_task
-from corral.mysql.errors import ReplicationError
+from corral.mysql.errors import ReplicationError, UnreachableError
 from corral.mysql.settings import Topics, read_task
 from corral.mysql.sinks import topic_sink
 from corral.mysql.sinks.database import own_rows
 from corral.mysql.sinks.database.ownership import InspectionTimer
+from corral.mysql.sinks.database.target import Target
 from corral.mysql.source.database import Source
 from corral.mysql.source.start_position import read_position
 from corral.testing import Broker
@@ -207,6 +209,27 @@ def test_an_emptied_table_gets_the_ddl_that_it_has_missed(shop):
         task.write(f"ALTER TABLE t {change}", "UPDATE t SET v = 1")
         task.copy()
         assert indexes_of(task.target, f"{task.name}.t") == indexes_of(task.source, f"{task.name}.t") + own
+
+
+@pytest.mark.parametrize("altered", ["t", "b"])
+def test_a_stop_during_ddl_hides_no_emptied_table(shop, monkeypatch, altered):
+    def interrupt(*_):
+        raise pymysql.OperationalError(2013, "the connection is lost")
+
+    task = shop(*KEYED, "CREATE TABLE b LIKE t")
+    task.copy()
+    task.write(f"ALTER TABLE {altered} ADD w INT", "INSERT INTO t (id) VALUES (4)")
+    with monkeypatch.context() as patch:
+        patch.setattr(Target, "_run_schema_change", interrupt)
+        with task, pytest.raises(UnreachableError):
+            task.fail()
+    task.tamper("DELETE FROM t")
+    with task:
+        # It depends on the timing whether the table is still empty when the task may begin a snapshot.
+        wait_until(lambda: task.error or task.is_same(), limit_s=LIMIT_S)
+    if task.error:
+        assert "because it was emptied at the target, and it is not a copy" in str(task.error)
+        assert "is not a copy" in task.errors()
 
 
 def test_a_table_that_is_emptied_right_before_a_conflict_gets_a_snapshot(shop, monkeypatch):

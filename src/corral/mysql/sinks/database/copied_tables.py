@@ -273,6 +273,14 @@ class CopiedTables:
         mark = self.watch.mark(name)
         return mark is not None and sighting.change_since(mark) is not Change.NONE
 
+    def doubt_emptied(self) -> None:
+        """For a run that must postpone :meth:`reconcile`. By then, its own rows would hide that a table was emptied."""
+        names = [name for name in self._begun() if (mark := self.watch.mark(name)) and mark.has_rows]
+        seen = self.watch.look(names)
+        for name in names:
+            if (sighting := seen.get(self._selection.target(name))) and not sighting.has_rows:
+                self.watch.doubt(name, EMPTIED)
+
     def resume_filling(self) -> None:
         """From now on, a copy that others have emptied gets a snapshot, if the settings allow snapshots."""
         self._fills_emptied = self._fills_empty

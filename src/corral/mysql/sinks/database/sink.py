@@ -147,7 +147,9 @@ class DatabaseSink(Sink):
             self._tables.store_pending()
             self._start = Start.CHOSEN
         self._alignment.resume()
-        if not self.is_recovering:
+        if self.is_recovering:
+            self._tables.doubt_emptied()
+        else:
             self._reconcile()
 
     def _reconcile(self) -> None:

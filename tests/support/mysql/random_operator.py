@@ -372,7 +372,8 @@ class RandomOperator:
         if not differences:
             assert not found or self._hidden, f"verify finds what is not there: {found}"
             return None
-        assert found, f"verify misses {differences}"
+        # The task goes on, so it may have filled an emptied table between the two comparisons.
+        assert found or (self._is_unnoticeable and not any(self._differences())), f"verify misses {differences}"
         is_unreadable = {difference.partition(":")[0] for difference in differences} <= self._hidden
         is_excused = self._is_unnoticeable or not self._task.settings.first_copy
         is_excused |= is_unreadable and self._mistakes != {"privilege"}

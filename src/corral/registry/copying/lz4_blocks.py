@@ -18,7 +18,8 @@ def unpack_lz4(frame: memoryview) -> memoryview | None:
 
     if frame[: len(_HEADER)] != _HEADER:
         return None
-    blocks, position = [], len(_HEADER)
+    blocks: list[tuple[memoryview, int]] = []
+    position = len(_HEADER)
     while (word := int.from_bytes(frame[position : position + 4], "little")) and len(blocks) < _BLOCKS_MAX:
         start, size = position + 4, word & ~_NOT_COMPRESSED
         if not 0 < size <= _BLOCK_BYTES:

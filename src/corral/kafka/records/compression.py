@@ -25,6 +25,8 @@ LARGEST_RECORDS_BYTES: Final = 128 * 1024 * 1024
 _LZ4_HEADER: Final = bytes.fromhex("04224d18604082")
 """Begins an LZ4 frame of independent blocks of 64 KiB, the only kind that Java's client reads."""
 _LZ4_BLOCK_BYTES: Final = 64 * 1024
+_LZ4_BLOCKS_MAX: Final = 128
+"""For reading block by block. Each gets room for its largest size, however small it is."""
 _LZ4_NOT_COMPRESSED: Final = 0x8000_0000
 _LZ4_MAGIC: Final = _LZ4_HEADER[:4]
 _LZ4_INDEPENDENT: Final = 0x20
@@ -148,6 +150,39 @@ def check_lz4_frame(data: Data, budget: Budget) -> None:
         position += overhead + size
     if position + (8 if flags & _LZ4_CONTENT_CHECKSUM else 4) != len(data):
         raise ProtocolError("the records are not exactly one lz4 frame")
+
+
+def decompress_lz4_blocks(frame: memoryview) -> memoryview | None:
+    """The content of a frame as clients write it, much faster than by the library's reader of frames.
+
+    None if the frame is of another kind, very large or damaged.
+    """
+    cramjam = _cramjam()
+    if frame[: len(_LZ4_HEADER)] != _LZ4_HEADER:
+        return None
+    blocks: list[tuple[memoryview, int]] = []
+    position = len(_LZ4_HEADER)
+    while (word := int.from_bytes(frame[position : position + 4], "little")) and len(blocks) < _LZ4_BLOCKS_MAX:
+        start, size = position + 4, word & ~_LZ4_NOT_COMPRESSED
+        if not 0 < size <= _LZ4_BLOCK_BYTES:
+            return None
+        position = start + size
+        blocks.append((frame[start:position], word & _LZ4_NOT_COMPRESSED))
+    if word or position + 4 != len(frame):
+        return None
+    plain, end = memoryview(bytearray(len(blocks) * _LZ4_BLOCK_BYTES)), 0
+    for block, is_plain in blocks:
+        if is_plain:
+            plain[end : end + len(block)] = block
+            end += len(block)
+            continue
+        try:
+            end += cramjam.lz4.decompress_block_into(
+                block, plain[end : end + _LZ4_BLOCK_BYTES], output_len=_LZ4_BLOCK_BYTES
+            )
+        except cramjam.DecompressionError:
+            return None
+    return plain[:end]
 
 
 def decompress(codec: int, data: Data, limit: int = LARGEST_RECORDS_BYTES) -> bytes:

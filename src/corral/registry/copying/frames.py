@@ -10,8 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.records.batch import HEADER_BYTES, BatchHeader, read_records
 from corral.kafka.records.budget import Budget
-from corral.kafka.records.compression import Codec, decompress_view
-from corral.registry.copying.lz4_blocks import unpack_lz4
+from corral.kafka.records.compression import Codec, decompress_lz4_blocks, decompress_view
 from corral.schemas.framing import frame_in_headers, read_id
 from corral.system.native import NATIVE
 
@@ -58,7 +57,8 @@ def mentions_in_batch(batch: bytes | bytearray) -> set[bytes]:
     """The different mentions in a batch. Raises ProtocolError."""
     if NATIVE is not None:
         header, data = BatchHeader.at(batch), memoryview(batch)[HEADER_BYTES:]
-        plain = (header.codec == Codec.LZ4 and unpack_lz4(data)) or decompress_view(header.codec, data, Budget())
+        blocks = decompress_lz4_blocks(data) if header.codec == Codec.LZ4 else None
+        plain = blocks or decompress_view(header.codec, data, Budget())
         if (found := NATIVE.schema_mentions(plain, header.record_count)) is not None:
             return found
     return {mention for mention, _ in read_mentions(batch)}

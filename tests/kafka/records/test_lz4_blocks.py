@@ -5,8 +5,7 @@ import random
 import cramjam
 import pytest
 
-from corral.kafka.records.compression import Codec, compress
-from corral.registry.copying.lz4_blocks import unpack_lz4
+from corral.kafka.records.compression import Codec, compress, decompress_lz4_blocks
 
 TEXT = b"a few words " * 12_000
 NOISE = random.Random(1).randbytes(140_000)
@@ -14,7 +13,7 @@ NOISE = random.Random(1).randbytes(140_000)
 
 @pytest.mark.parametrize("data", [b"a", TEXT, NOISE, TEXT + NOISE + TEXT], ids=len)
 def test_the_content_is_the_same(data):
-    assert unpack_lz4(memoryview(compress(Codec.LZ4, data))) == data
+    assert decompress_lz4_blocks(memoryview(compress(Codec.LZ4, data))) == data
 
 
 def test_other_frames_are_left_to_the_library():
@@ -22,4 +21,4 @@ def test_other_frames_are_left_to_the_library():
     damaged = frame[:7] + b"\x01\0\0\0\xff" + bytes(4)
     large = compress(Codec.LZ4, bytes(9 << 20))
     for other in (frame[:-1], frame[:-9], frame + b"\0", frame * 2, damaged, large, cramjam.lz4.compress(TEXT)):
-        assert unpack_lz4(memoryview(bytes(other))) is None
+        assert decompress_lz4_blocks(memoryview(bytes(other))) is None

@@ -136,7 +136,7 @@ class Application:
         producer = Producer(self._settings | {"transactional.id": "billing", "transaction.timeout.ms": 300_000})
         _retry(producer.init_transactions)
         transactions = itertools.count(1)
-        with self._consumer(**{"session.timeout.ms": 120_000}) as consumer:
+        with self._consumer(**{"session.timeout.ms": 120_000, "group.instance.id": "billing"}) as consumer:
             consumer.subscribe(["orders"])
             while not self._is_ending.is_set():
                 if records := _consume(consumer):
@@ -183,7 +183,7 @@ def _consume(consumer):
     records = consumer.consume(100_000, _PAUSE_S)
     for error in filter(None, (record.error() for record in records)):
         if error.fatal() or error.name() == "_FATAL":
-            raise KafkaException(error)
+            raise AssertionError(f"a consumer has ended: {error}")
     return [record for record in records if not record.error()]
 
 

@@ -14,6 +14,7 @@ from corral.kafka.protocol.messages.groups import (
     DescribeGroupsRequest,
     JoinGroupRequest,
     JoinGroupRequestProtocol,
+    JoinGroupResponse,
     LeaveGroupRequest,
     ListGroupsRequest,
     MemberIdentity,
@@ -131,6 +132,38 @@ def test_silent_members_expire_and_waiting_ones_do_not() -> None:
     assert groups.beat(second) == ErrorCode.UNKNOWN_MEMBER_ID
     assert groups.beat(first) == ErrorCode.REBALANCE_IN_PROGRESS
     assert groups.join(first.member_id)[0].generation_id == 3
+
+
+def test_a_static_member_that_has_forgotten_its_id_is_not_fenced() -> None:
+    """librdkafka does that in an outage that outlasts its session, if the application does not poll meanwhile."""
+    groups = Groups()
+    (old,) = groups.form(1, instance_id="i")
+    groups.restart()
+    without_id = JoinGroupResponse(generation_id=old.generation_id, member_id="")
+    assert groups.beat(without_id, instance_id="i") == ErrorCode.UNKNOWN_MEMBER_ID
+    new = groups.join(instance_id="i")[0]
+    assert groups.beat(new, instance_id="i") == ErrorCode.NONE
+    assert groups.beat(old, instance_id="i") == ErrorCode.FENCED_INSTANCE_ID
+
+
+def test_a_static_member_whose_new_id_was_not_stored_is_not_fenced() -> None:
+    groups = Groups()
+    (old,) = groups.form(1, instance_id="i")
+    groups.join()
+    new = groups.join(instance_id="i")[0]
+    assert new.generation_id > old.generation_id
+    groups.restart()
+    assert groups.beat(new, instance_id="i") == ErrorCode.UNKNOWN_MEMBER_ID
+
+
+def test_of_two_instances_that_join_during_one_write_the_first_is_fenced() -> None:
+    groups = Groups()
+    groups.form(1, instance_id="i")
+    groups.journal.is_slow = True
+    first, second = groups.join(instance_id="i"), groups.join(instance_id="i")
+    groups.journal.finish()
+    assert first[0].error_code == ErrorCode.FENCED_INSTANCE_ID
+    assert groups.beat(second[0], instance_id="i") == ErrorCode.NONE
 
 
 def test_a_static_member_comes_back_without_a_rebalance() -> None:

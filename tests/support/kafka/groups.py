@@ -176,9 +176,14 @@ class Groups:
         )
         return self.start("sync_group", message, 5)
 
-    def beat(self, joined: JoinGroupResponse, group: str = "g") -> int:
+    def beat(self, joined: JoinGroupResponse, group: str = "g", instance_id: str | None = None) -> int:
         """The error code of a heartbeat."""
-        message = HeartbeatRequest(group_id=group, generation_id=joined.generation_id, member_id=joined.member_id)
+        message = HeartbeatRequest(
+            group_id=group,
+            generation_id=joined.generation_id,
+            member_id=joined.member_id,
+            group_instance_id=instance_id,
+        )
         return self.coordinator.heartbeat(message, self.now_ms).error_code
 
     def form(self, count: int, **fields: Any) -> list[JoinGroupResponse]:

@@ -306,6 +306,9 @@ class ClassicGroup(Group):
             return
 
         def respond(error: ErrorCode) -> None:
+            if not error and member.member_id != member_id:
+                # Another instance has replaced this one during the write.
+                error = ErrorCode.FENCED_INSTANCE_ID
             if error:
                 # After a restart of this coordinator the new id would be unknown, so the member has to try again.
                 reply(JoinGroupResponse(error_code=error, member_id=member_id, protocol_name=None))
@@ -496,6 +499,9 @@ class ClassicGroup(Group):
 
     def _check_generation(self, member_id: str, instance_id: str | None, generation: int) -> ErrorCode:
         error = self.members.check(member_id, instance_id)
+        if error and generation > self.generation:
+            # No rival has replaced this member: the last coordinator stopped before it stored the generation.
+            return ErrorCode.UNKNOWN_MEMBER_ID
         if not error and generation != self.generation:
             return ErrorCode.ILLEGAL_GENERATION
         return error

@@ -44,6 +44,7 @@ PyMODINIT_FUNC PyInit__native(void) {
         add_offset_commit,
         add_packets,
         add_partition,
+        add_pbkdf2,
         add_produce,
         add_producer_replay,
         add_quotas,

@@ -140,6 +140,7 @@ int add_newest_records(PyObject *module);
 int add_offset_commit(PyObject *module);
 int add_packets(PyObject *module);
 int add_partition(PyObject *module);
+int add_pbkdf2(PyObject *module);
 int add_produce(PyObject *module);
 int add_producer_replay(PyObject *module);
 int add_quotas(PyObject *module);

@@ -54,6 +54,15 @@ class TokenCredential(NamedTuple):
     expires_ms: int
 
 
+class Challenge(NamedTuple):
+    """The server's first message, and its fields."""
+
+    text: str
+    nonce: str
+    salt: bytes
+    iterations: int
+
+
 def salt_password(mechanism: str, password: str, salt: bytes, iterations: int) -> bytes:
     """Make a password expensive to guess."""
     return hashlib.pbkdf2_hmac(HASHES[mechanism], password.encode(), salt, iterations)
@@ -136,23 +145,12 @@ class ScramServer:
 class ScramClient:
     """See :class:`~corral.sasl.exchange.ClientExchange`."""
 
-    def __init__(
-        self,
-        mechanism: str,
-        user: str,
-        password: str,
-        nonce: str,
-        *,
-        is_token: bool = False,
-        salter: Callable[[str, str, bytes, int], bytes] = salt_password,
-    ) -> None:
+    def __init__(self, mechanism: str, user: str, password: str, nonce: str, *, is_token: bool = False) -> None:
         """``nonce`` is printable text without commas that nobody can guess.
 
-        With ``is_token``, user and password are the id and the HMAC of a delegation token (KIP-48). ``salter``
-        replaces :func:`salt_password`.
+        With ``is_token``, user and password are the id and the HMAC of a delegation token (KIP-48).
         """
         self.is_done = False
-        self._salter = salter
         self._mechanism = mechanism
         self._password = password
         self._nonce = nonce
@@ -169,14 +167,17 @@ class ScramClient:
             self._has_begun = True
             return (_NO_BINDING + self._first).encode()
         if not self._expected:
-            return self._prove(_decode(token)).encode()
+            challenge = self.read_challenge(token)
+            salted = salt_password(self._mechanism, self._password, challenge.salt, challenge.iterations)
+            return self.prove(challenge, salted)
         if not hmac.compare_digest(token.split(b",")[0], self._expected):
             raise AuthenticationError("the server does not know the password")
         self.is_done = True
         return b""
 
-    def _prove(self, challenge: str) -> str:
-        matched = _CHALLENGE.fullmatch(challenge)
+    def read_challenge(self, token: bytes) -> Challenge:
+        """Check the server's first message, for a caller that salts the password itself. Raises AuthenticationError."""
+        matched = _CHALLENGE.fullmatch(_decode(token))
         if matched is None:
             raise AuthenticationError("the server's first message is not one of SCRAM")
         nonce, salt, iterations = matched[1], _from_base64(matched[2]), int(matched[3])
@@ -184,14 +185,17 @@ class ScramClient:
             raise AuthenticationError("the server's message does not belong to this login")
         if iterations < ITERATIONS_MIN:
             raise AuthenticationError(f"the server asks for {iterations} iterations, which protect no password")
+        return Challenge(matched[0], nonce, salt, iterations)
+
+    def prove(self, challenge: Challenge, salted: bytes) -> bytes:
+        """The client's second message, from the password that was salted as the challenge says."""
         digest = HASHES[self._mechanism]
-        salted = self._salter(self._mechanism, self._password, salt, iterations)
-        credential = ScramCredential.of_salted(self._mechanism, salted, salt, iterations)
-        without_proof = f"c={base64.b64encode(_NO_BINDING.encode()).decode()},r={nonce}"
-        said = f"{self._first},{challenge},{without_proof}".encode()
+        credential = ScramCredential.of_salted(self._mechanism, salted, challenge.salt, challenge.iterations)
+        without_proof = f"c={base64.b64encode(_NO_BINDING.encode()).decode()},r={challenge.nonce}"
+        said = f"{self._first},{challenge.text},{without_proof}".encode()
         proof = _xor(hmac.digest(salted, b"Client Key", digest), hmac.digest(credential.stored_key, said, digest))
         self._expected = b"v=" + base64.b64encode(hmac.digest(credential.server_key, said, digest))
-        return f"{without_proof},p={base64.b64encode(proof).decode()}"
+        return f"{without_proof},p={base64.b64encode(proof).decode()}".encode()
 
 
 def _decode(token: bytes) -> str:
@@ -217,4 +221,4 @@ def _from_base64(text: str) -> bytes:
 def _xor(one: bytes, other: bytes) -> bytes:
     if len(one) != len(other):
         raise AuthenticationError("the proof has a wrong length")
-    return bytes(a ^ b for a, b in zip(one, other, strict=True))
+    return (int.from_bytes(one) ^ int.from_bytes(other)).to_bytes(len(one))

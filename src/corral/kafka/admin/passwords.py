@@ -7,9 +7,7 @@ import functools
 import secrets
 from typing import TYPE_CHECKING, Final
 
-from cryptography.hazmat.primitives import hashes
-from cryptography.hazmat.primitives.kdf.pbkdf2 import PBKDF2HMAC
-
+from corral.kafka.admin.bulk_salting import BulkSalter
 from corral.kafka.admin.results import outcome, scatter, to_controller
 from corral.kafka.client.errors import ClientError, check
 from corral.kafka.protocol.errors import ErrorCode
@@ -24,7 +22,7 @@ from corral.kafka.protocol.messages.security import (
 )
 from corral.kafka.security.scram import MECHANISMS
 from corral.sasl.exchange import AuthenticationError
-from corral.sasl.scram import HASHES, ITERATIONS_MIN, ScramClient
+from corral.sasl.scram import ITERATIONS_MIN, ScramClient
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -34,31 +32,25 @@ if TYPE_CHECKING:
     from corral.kafka.client.connection import BrokerConnection, KnownBroker
     from corral.system.net.address import Address
 
-_ALGORITHMS: Final = {"sha256": hashes.SHA256(), "sha512": hashes.SHA512()}
 _SALT_BYTES: Final = 32
 _LOGINS_AT_ONCE: Final = 32
 """Enough to hide round trips and the 100 ms by which brokers delay a refusal, and less than their backlog of 50."""
 
 
-def _salt_password(mechanism: str, password: str, salt: bytes, iterations: int) -> bytes:
-    """The result of ``corral.sasl.scram.salt_password``, in half of the time that hashlib takes with OpenSSL 3.0."""
-    algorithm = _ALGORITHMS[HASHES[mechanism]]
-    return PBKDF2HMAC(algorithm, algorithm.digest_size, salt, iterations).derive(password.encode())
-
-
 async def set_passwords(client: KafkaClient, mechanism: str, passwords: Mapping[str, str]) -> Results[str, None]:
     """Create or replace the credentials of users for one mechanism. The broker gets only salted hashes."""
     number = next(number for number, name in MECHANISMS.items() if name == mechanism)
+    salter = BulkSalter(mechanism)
 
-    def upsertion(user: str) -> ScramCredentialUpsertion:
+    async def upsertion(user: str) -> ScramCredentialUpsertion:
         salt = secrets.token_bytes(_SALT_BYTES)
-        salted = _salt_password(mechanism, passwords[user], salt, ITERATIONS_MIN)
+        salted = await salter.salt(passwords[user], salt, ITERATIONS_MIN)
         return ScramCredentialUpsertion(
             name=user, mechanism=number, iterations=ITERATIONS_MIN, salt=salt, salted_password=salted
         )
 
     async def send(connection: BrokerConnection, users: list[str]) -> dict[str, ClientError | None]:
-        upsertions = await asyncio.gather(*(asyncio.to_thread(upsertion, user) for user in users))
+        upsertions = await asyncio.gather(*map(upsertion, users))
         request = AlterUserScramCredentialsRequest(upsertions=upsertions)
         rows = (await connection.request(request, AlterUserScramCredentialsResponse)).results
         return {row.user: outcome(None, row.error_code, row.error_message) for row in rows}
@@ -89,19 +81,21 @@ async def verify_passwords(
     """Whether each user can log in at a listener. ``anonymous`` is a client without SASL. Raises ClientError."""
     waiting, accepted = iter(passwords), {}
     known: KnownBroker | None = None
+    salter = BulkSalter(mechanism)
 
     async def log_in(user: str) -> bool:
         nonlocal known
-        exchange = ScramClient(mechanism, user, passwords[user], secrets.token_hex(20), salter=_salt_password)
+        exchange = ScramClient(mechanism, user, passwords[user], secrets.token_hex(20))
         connection = None
         try:
             connection = await anonymous.open(address, known=known)
             known = connection.known_broker()
             check(await _choose(connection, mechanism))
-            first = await _step(connection, exchange.answer(b""))
-            # The hash takes milliseconds, and does not hold the GIL.
-            last = None if first is None else await _step(connection, await asyncio.to_thread(exchange.answer, first))
-            if last is not None:
+            if (first := await _step(connection, exchange.answer(b""))) is None:
+                return False
+            challenge = exchange.read_challenge(first)
+            salted = await salter.salt(passwords[user], challenge.salt, challenge.iterations)
+            if (last := await _step(connection, exchange.prove(challenge, salted))) is not None:
                 exchange.answer(last)
             return exchange.is_done
         except ClientError:

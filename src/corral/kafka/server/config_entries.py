@@ -5,12 +5,13 @@ from __future__ import annotations
 import enum
 from collections.abc import Iterator, Mapping
 from functools import cache
-from typing import Final
+from typing import Final, NamedTuple
 
 from corral.kafka.controller.throttles import REPLACED_RATES
 from corral.kafka.log.config import LISTED_IF_SET, TOPIC_KEYS, ConfigType, LogConfig, text_of
 from corral.kafka.metadata.topic_configs import BROKER_KEYS, TopicConfigs
 from corral.kafka.protocol.messages.configs import DescribeConfigsResourceResult, DescribeConfigsSynonym
+from corral.kafka.server.config.descriptions import descriptions
 from corral.kafka.server.config.known_keys import Scope, known_keys
 from corral.kafka.server.config.node_reading import NODE_DEFAULTS
 from corral.system.settings.redaction import redact_text
@@ -30,39 +31,80 @@ class Source(enum.IntEnum):
 
 _TYPES: Final = ("UNKNOWN", "BOOLEAN", "STRING", "INT", "SHORT", "LONG", "DOUBLE", "LIST", "CLASS", "PASSWORD")
 """The types of settings, at the positions of their numbers in responses."""
+_ATTRIBUTES: Final = {name: name.replace(".", "_") for name in TOPIC_KEYS}
+"""The attribute of LogConfig for each key of topics."""
+_AUTHORIZER_KEYS: Final = ("allow.everyone.if.no.acl.found", "super.users")
+"""To Apache's brokers these are keys of a plug-in, so clients see whether they are set, but not their values."""
 
 
-def topic_entries(configs: TopicConfigs, topic: str) -> list[DescribeConfigsResourceResult]:
-    """The settings of a topic."""
-    return describe_topic(configs, configs[topic], configs.of_topics.get(topic, {}))
+class Details(NamedTuple):
+    """What a request wants to know about each setting."""
+
+    version: int
+    has_synonyms: bool
+    has_documentation: bool
+
+    def adapt(self, entry: DescribeConfigsResourceResult) -> DescribeConfigsResourceResult:
+        """Change a new entry so that it has just these details, and return it."""
+        if not self.has_synonyms:
+            entry.synonyms = []
+        if self.has_documentation:
+            entry.documentation = descriptions().get(entry.name)
+        if self.version == 0:  # this version has no sources
+            entry.is_default = entry.config_source == Source.DEFAULT
+        return entry
+
+
+class TopicEntries:
+    """Describes topics. They share the entries that they inherit from the broker, so those are encoded only once."""
+
+    def __init__(self) -> None:
+        self._defaults: LogConfig | None = None
+        self._inherited: dict[Details, dict[str, DescribeConfigsResourceResult]] = {}
+
+    def describe(self, configs: TopicConfigs, topic: str, details: Details) -> list[DescribeConfigsResourceResult]:
+        """The settings of a topic. The caller must not change them."""
+        # Each change of the broker's settings makes a new object, also if only the source of a value changes.
+        if (defaults := configs.defaults) is not self._defaults:
+            self._defaults, self._inherited = defaults, {}
+        if (inherited := self._inherited.get(details)) is None:
+            inherited = {entry.name: details.adapt(entry) for entry in describe_topic(configs, defaults, {})}
+            self._inherited[details] = inherited
+        effective, overrides = configs[topic], configs.of_topics.get(topic, {})
+        return [
+            inherited[name]
+            if name not in overrides and getattr(effective, attribute) == getattr(defaults, attribute)
+            else details.adapt(_topic_entry(configs, name, effective, overrides))
+            for name, attribute in _ATTRIBUTES.items()
+            if name in inherited or name in overrides
+        ]
 
 
 def describe_topic(
     configs: TopicConfigs, effective: LogConfig, overrides: Mapping[str, str]
 ) -> list[DescribeConfigsResourceResult]:
     """The settings of a topic that has these overrides."""
-    entries = []
-    for name, key in TOPIC_KEYS.items():
-        if name in LISTED_IF_SET and name not in overrides:
-            continue
-        value = text_of(getattr(effective, name.replace(".", "_")))
-        if name in overrides and key.type is ConfigType.LIST:
-            value = overrides[name]  # in the order in which it was given
-        broker_keys = [each.name for each in BROKER_KEYS.get(name, ())]
-        synonyms = list(_synonyms(configs, broker_keys))
-        if name in overrides:
-            synonyms.insert(0, DescribeConfigsSynonym(name=name, value=value, source=Source.TOPIC))
-        entries.append(
-            DescribeConfigsResourceResult(
-                name=name,
-                value=value,
-                config_source=synonyms[0].source if synonyms else Source.DEFAULT,
-                synonyms=synonyms,
-                config_type=key.type,
-                documentation=None,
-            )
-        )
-    return entries
+    names = (name for name in TOPIC_KEYS if name not in LISTED_IF_SET or name in overrides)
+    return [_topic_entry(configs, name, effective, overrides) for name in names]
+
+
+def _topic_entry(
+    configs: TopicConfigs, name: str, effective: LogConfig, overrides: Mapping[str, str]
+) -> DescribeConfigsResourceResult:
+    key, value = TOPIC_KEYS[name], text_of(getattr(effective, _ATTRIBUTES[name]))
+    if name in overrides and key.type is ConfigType.LIST:
+        value = overrides[name]  # in the order in which it was given
+    synonyms = list(_synonyms(configs, [each.name for each in BROKER_KEYS.get(name, ())]))
+    if name in overrides:
+        synonyms.insert(0, DescribeConfigsSynonym(name=name, value=value, source=Source.TOPIC))
+    return DescribeConfigsResourceResult(
+        name=name,
+        value=value,
+        config_source=synonyms[0].source if synonyms else Source.DEFAULT,
+        synonyms=synonyms,
+        config_type=key.type,
+        documentation=None,
+    )
 
 
 def broker_entries(configs: TopicConfigs, broker_id: int) -> list[DescribeConfigsResourceResult]:
@@ -79,6 +121,8 @@ def broker_entries(configs: TopicConfigs, broker_id: int) -> list[DescribeConfig
         if name in ("broker.id", "node.id"):
             value = str(broker_id)
         entries.append(_broker_entry(name, value, synonyms))
+    hidden = (name for name in _AUTHORIZER_KEYS if name in configs.static)
+    entries += [_broker_entry(name, None, list(_synonyms(configs, [name]))) for name in hidden]
     if mark := configs.of_broker.get(REPLACED_RATES):
         entries.append(_broker_entry(REPLACED_RATES, mark, list(_synonyms(configs, [REPLACED_RATES]))))
     return entries
@@ -113,7 +157,7 @@ def _broker_entry(
     return DescribeConfigsResourceResult(
         name=name,
         value=None if is_sensitive else value,
-        read_only=key is not None and key.scope is Scope.STATIC,
+        read_only=name in _AUTHORIZER_KEYS if key is None else key.scope is Scope.STATIC,
         config_source=synonyms[0].source if synonyms else Source.DEFAULT,
         is_sensitive=is_sensitive,
         synonyms=synonyms,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from corral.kafka.protocol.schema import Message, Struct, array, boolean, float64, int8, int16, int32, string
+from corral.kafka.protocol.structs import SharedStruct
 
 
 class DescribeConfigsResource(Struct):
@@ -25,7 +26,7 @@ class DescribeConfigsSynonym(Struct):
     source: int = int8()
 
 
-class DescribeConfigsResourceResult(Struct):
+class DescribeConfigsResourceResult(SharedStruct):
     name: str = string()
     value: str | None = string(nullable="0+")
     read_only: bool = boolean()

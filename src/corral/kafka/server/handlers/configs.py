@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.controller.topics import TopicError, check_name
@@ -18,8 +18,7 @@ from corral.kafka.protocol.messages.configs import (
     ListConfigResourcesRequest,
     ListConfigResourcesResponse,
 )
-from corral.kafka.server.config.descriptions import descriptions
-from corral.kafka.server.config_entries import Source, broker_entries, cluster_entries, topic_entries
+from corral.kafka.server.config_entries import Details, TopicEntries, broker_entries, cluster_entries
 from corral.kafka.server.loggers import logger_entries
 
 if TYPE_CHECKING:
@@ -45,34 +44,36 @@ class DescribeConfigsHandlers:
     metadata: MetadataCache
     node_id: int
     topic_configs: TopicConfigs
+    _topic_entries: TopicEntries = field(default_factory=TopicEntries, init=False)
 
     def describe(self, request: Request, message: DescribeConfigsRequest) -> None:
         """The settings of resources, with their sources."""
         results = []
+        details = Details(request.version, message.include_synonyms, message.include_documentation)
         for resource in message.resources:
             result = DescribeConfigsResult(resource_type=resource.resource_type, resource_name=resource.resource_name)
             results.append(result)
             try:
-                wanted = set(resource.configuration_keys or ())
-                result.configs = [each for each in self._entries(resource) if not wanted or each.name in wanted]
+                result.configs = self._wanted_entries(resource, details)
             except RequestError as error:
                 result.error_code, result.error_message = error.code, error.message or ""
-            for entry in result.configs:
-                if not message.include_synonyms:
-                    entry.synonyms = []
-                if message.include_documentation:
-                    entry.documentation = descriptions().get(entry.name)
-                if request.version == 0:  # this version has no sources
-                    entry.is_default = entry.config_source == Source.DEFAULT
         request.reply(DescribeConfigsResponse(results=results))
 
-    def _entries(self, resource: DescribeConfigsResource) -> list[DescribeConfigsResourceResult]:
-        configs, name = self.topic_configs, resource.resource_name
+    def _wanted_entries(
+        self, resource: DescribeConfigsResource, details: Details
+    ) -> list[DescribeConfigsResourceResult]:
         if resource.resource_type == TOPIC:
-            check_name(name)
+            check_name(name := resource.resource_name)
             if name not in self.metadata.topics:
                 raise TopicError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-            return topic_entries(configs, name)
+            entries = self._topic_entries.describe(self.topic_configs, name, details)
+        else:
+            entries = [details.adapt(entry) for entry in self._other_entries(resource)]
+        wanted = set(resource.configuration_keys or ())
+        return [entry for entry in entries if entry.name in wanted] if wanted else entries
+
+    def _other_entries(self, resource: DescribeConfigsResource) -> list[DescribeConfigsResourceResult]:
+        configs, name = self.topic_configs, resource.resource_name
         if resource.resource_type == BROKER:
             if not name:
                 return cluster_entries(configs)

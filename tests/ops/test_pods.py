@@ -11,7 +11,9 @@ from corral.kafka.admin.membership import cordon
 from corral.kafka.admin.rebalancing import survey_cluster
 from corral.ops.pods import scaling, stopping
 from corral.ops.pods.api import KubernetesApi, Pod, StatefulSet
-from corral.testing import Cluster
+from corral.testing import Cluster, Server
+from tests.support.cli.declarations import SECURED, Commands, secret, user
+from tests.support.interop.kafka_brokers import CORRAL, KafkaBroker
 from tests.support.waiting import PATIENT_BROKERS, wait_until
 
 LIMIT_S = 1000
@@ -88,3 +90,31 @@ def test_a_cordon_ends_before_an_upgrade_and_never_after_it(monkeypatch, tmp_pat
         assert jobs._call(survey_cluster).cordoned == {1}
         jobs.prepare(2)
         wait_until(lambda: not jobs._call(survey_cluster).cordoned)
+
+
+@pytest.mark.slow
+def test_an_upgrade_says_when_it_resets_the_password_of_admin(monkeypatch, tmp_path):
+    def wait_for(password):
+        wait_until(lambda: not jobs._call(lambda client: scaling._is_refused(client, "admin", password)))
+
+    monkeypatch.setattr(scaling, "KubernetesApi", mock.Mock())
+    credentials, lines = mock.Mock(scaling.Credentials), []
+    credentials.write_kafka_client.return_value = file = tmp_path / "client.properties"
+    credentials.kafka_users.return_value = {"admin": "of the Secret"}
+    jobs = scaling.Scaling({}, lines.append, credentials)
+    with Server() as zookeeper:
+        broker = KafkaBroker(CORRAL, zookeeper.address, tmp_path, **SECURED | {"super_users": "User:ANONYMOUS;User:j"})
+        logins = broker.add_listener("USERS")
+        with broker:
+            commands = Commands(broker.address, tmp_path)
+            commands.apply(user("j"), secret("j", "j"))
+            login = f"sasl.mechanism={scaling.MECHANISM}\nsasl.username=j\nsasl.password=j"
+            file.write_text(f"bootstrap.servers={logins}\nsecurity.protocol=SASL_PLAINTEXT\n{login}")
+            for _ in range(2):
+                jobs.set_own_users()
+                wait_for("of the Secret")
+            assert not lines
+            commands.apply(user("admin"), secret("admin", "by hand"))
+            jobs.set_own_users()
+            wait_for("of the Secret")
+    assert lines == ["admin: had another password, which is now replaced by the one from the Secret"]

@@ -19,6 +19,7 @@ from corral.kafka.client.client import KafkaClient
 from corral.kafka.client.errors import ClientError, RefusedError
 from corral.kafka.client.properties import read_client_properties
 from corral.kafka.protocol.messages.cluster import DescribeClusterRequest, DescribeClusterResponse
+from corral.ops.declarations.logins import compare_passwords
 from corral.ops.errors import OpsError
 from corral.ops.pods.api import KubernetesApi
 from corral.ops.pods.credentials import MECHANISM, OWN_USERS, Credentials
@@ -78,9 +79,12 @@ class Scaling:
 
         async def set_all(client: KafkaClient) -> None:
             wanted = self._credentials.kafka_users()
+            existing, _ = (await describe_users(client)).split()
+            is_reset = MECHANISM in existing.get("admin", ()) and await _is_refused(client, "admin", wanted["admin"])
             for user, password in wanted.items():
                 await set_password(client, user, MECHANISM, password, ITERATIONS_MIN)
-            existing, _ = (await describe_users(client)).split()
+            if is_reset:
+                self._report("admin: had another password, which is now replaced by the one from the Secret")
             for user in OWN_USERS:
                 if user not in wanted and MECHANISM in existing.get(user, ()):
                     await delete_password(client, user, MECHANISM)
@@ -205,6 +209,14 @@ class Scaling:
                 self._report(last := line.rstrip())
         if process.returncode:
             raise OpsError(f"the command has failed: {last}")
+
+
+async def _is_refused(client: KafkaClient, user: str, password: str) -> bool:
+    """Whether a login with a password fails. False if that cannot be told, because it only decides on a message."""
+    try:
+        return not (await compare_passwords(client, {user: password}, {}, lambda _: None)).get(user, True)
+    except ClientError:
+        return False
 
 
 def _id_option(brokers: Collection[int]) -> tuple[str, str]:

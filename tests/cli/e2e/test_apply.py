@@ -1,15 +1,19 @@
 """``corral apply`` and ``corral export`` against Corral's brokers."""
 
 import json
+from unittest import mock
 
 import click
 import pytest
 
 from corral.cli.messaging import apply
+from corral.kafka.admin.acls import describe_acls_of_brokers
+from corral.kafka.admin.results import Results
+from corral.ops.declarations import validation
 from corral.testing import Broker, Cluster, Server
 from tests.support.cli.declarations import SECURED, Commands, acl, as_yaml, check_life, secret, topic, user
 from tests.support.interop.kafka_brokers import CORRAL, KafkaBroker
-from tests.support.waiting import wait_until
+from tests.support.waiting import PATIENT_BROKERS, wait_until
 
 
 @pytest.fixture(scope="module")
@@ -116,16 +120,61 @@ def test_acls_that_close_an_open_topic_to_the_caller(tmp_path):
         admin = Commands(broker.address, tmp_path)
         broker.create_topic("a")
         reader = user("u", acl("topic", "a", "Read"), login=None)
-        for changed in (topic("a", partitions=2), topic("a", config={"segment.ms": 9999999})):
-            output = admin.apply(changed, topic("new"), reader, status=1)
-            assert f"Error: {admin.line_of('name: a')}topic a: with the new ACLs, this user cannot change it" in output
+        no_creation = user("*", acl("topic", "new", "Create", type="deny"), login=None)
+        no_cluster = user("ANONYMOUS", acl("cluster", "", "Alter", "DescribeConfigs"), login=None, requestPercentage=5)
+        refusal = "with the new ACLs, this user may not"
+        for declared, flags, problem in (
+            ((topic("a", partitions=2), reader), "", f"topic a: {refusal} change it"),
+            ((topic("a", config={"segment.ms": 9999999}), reader), "", f"topic a: {refusal} change it"),
+            ((reader,), "--prune topics --yes", f"{refusal} delete the topics a"),
+            ((no_cluster, no_creation), "--yes", f"topic new: {refusal} change it"),
+            ((no_cluster,), "--yes", f"user ANONYMOUS: {refusal} change it"),
+        ):
+            output = admin.apply(topic("new"), *declared, flags=flags, status=1)
+            assert problem in output
             assert output.endswith("nothing was changed\n")
             wait_until(lambda: not admin.rows("acl list"))
             assert list(broker.topics()) == ["a"]
 
-        assert f"verified: {admin.line_of('name: a')}topic a: cannot read it" in admin.apply(topic("a"), reader)
+        output = admin.apply(topic("a"), reader)
+        assert f"verified: {admin.line_of('name: a')}topic a: cannot read it" in output
         output = admin.apply(user("u", acl("cluster", "", "Describe"), login=None), flags="--dry-run")
-        assert "Warning: if the brokers have allow.everyone.if.no.acl.found=true" in output
+        assert "Danger: with allow.everyone.if.no.acl.found, the first ACL for the cluster locks out" in output
+
+
+@pytest.mark.slow
+def test_the_validation_waits_for_each_broker_and_blames_acls_only_for_missing_rights(tmp_path, monkeypatch):
+    async def lagging(client, brokers):
+        asked.append(brokers)
+        shown = (await describe_acls_of_brokers(client, brokers)).complete()
+        return Results(shown | {2: []} if len(asked) <= lag else shown)
+
+    async def describe_and_fail(client, brokers):
+        for broker in brokers:
+            cluster.fail_next(broker, "CreateTopics", error="POLICY_VIOLATION")
+        return Results({})
+
+    properties = {"authorizer.class.name": SECURED["authorizer_class_name"], "super.users": "User:ANONYMOUS"}
+    with Cluster(brokers=2, properties=PATIENT_BROKERS | properties) as cluster:
+        admin, asked, lag = Commands(cluster.address, tmp_path), [], 3
+
+        def declared(name):
+            return topic(name), user(name, acl("topic", name, "Read"), login=None)
+
+        monkeypatch.setattr(validation, "describe_acls_of_brokers", lagging)
+        admin.apply(*declared("a"))
+        assert sorted(asked[0]) == [1, 2]
+        assert 2 in asked[lag]
+
+        asked.clear()
+        monkeypatch.setattr(validation, "timeouts", mock.Mock(change_s=lambda: 1e-9))
+        assert "Error: broker 2 does not show the new ACLs in time" in admin.apply(*declared("b"), status=1)
+
+        monkeypatch.setattr(validation, "describe_acls_of_brokers", describe_and_fail)
+        output = admin.apply(*declared("c"), status=1)
+        assert f"{admin.line_of('name: c')}topic c: policy violation" in output
+        assert output.endswith("nothing was changed\n")
+        wait_until(lambda: [row["name"] for row in admin.rows("acl list")] == ["a"])
 
 
 def test_rights_that_are_lost_after_the_changes_are_named(broker, admin, monkeypatch):

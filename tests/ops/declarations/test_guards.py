@@ -83,6 +83,11 @@ def test_users_that_are_not_pruned(caller, broker, acls, needed):
     assert [name for name in users if access.why_needed(name, has_password=True)] == needed.split()
 
 
+def test_brokers_that_list_no_key_of_the_authorizer_may_be_open():
+    assert Access("ci", [{}], []).first_acl_warning()
+    assert not Access("ci", [{"super.users": None}], []).first_acl_warning()
+
+
 def test_acls_that_lock_out():
     access = Access("ci", [SCRAM], ACLS)
     assert access.check_acls([], ACLS[2:]) == ([], None)

@@ -94,6 +94,7 @@ class Commands:
 
 def check_life(admin: Commands, logins: str) -> None:
     """Create, change, export and prune on an empty cluster with :data:`SECURED`. ``logins`` is its second listener."""
+    _check_hidden_settings(admin)
     shop = _check_creation(admin, logins)
     _check_refusals(admin, shop)
     _check_data_loss(admin)
@@ -101,6 +102,12 @@ def check_life(admin: Commands, logins: str) -> None:
     _check_export(admin)
     _check_pruning(admin, logins)
     _check_many_passwords(admin)
+
+
+def _check_hidden_settings(admin: Commands) -> None:
+    """The brokers list super.users and not allow.everyone.if.no.acl.found, so the cluster is known to be closed."""
+    output = admin.apply(user("u", acl("cluster", "", "Describe"), login=None), flags="--dry-run")
+    assert output == "+ user u: allow Describe on the cluster\n1 change would be made.\n"
 
 
 def _check_creation(admin: Commands, logins: str) -> dict:
@@ -237,7 +244,11 @@ def _check_pruning(admin: Commands, logins: str) -> None:
     declared = (topic("events"), paused, user("shop", acl("topic", "ord", "Read", prefix=True)))
     assert "Nothing to change" in admin.apply(*declared)
     assert "declare no user" in admin.apply(topic("events"), flags="--prune users --yes", status=1)
-    assert "need --yes" in admin.apply(*declared, flags="--prune all", status=1)
+    admin.run("user create root", env={"CORRAL_PASSWORD": "by hand"})
+    wait_until(lambda: "root" in admin.run("user list"))
+    output = admin.apply(*declared, flags="--prune all", status=1)
+    assert "need --yes" in output
+    assert output.count("Warning: it has no ACLs, so it may be a super user") == 1
     admin.apply(*declared, flags="--prune all --keep 'test-*' --yes")
     left = {row["topic"]: row["partitions"] for row in admin.rows("topic list")}
     assert left == {"_schemas": 1, "app-counts-changelog": 1, "events": 3, "no": 1, "test-1": 1}

@@ -16,11 +16,12 @@ from corral.cli.options import dry_run_option, json_option
 from corral.cli.output import INCOMPLETE, print_error, print_json, printable
 from corral.cli.progress import counting_bar
 from corral.kafka.admin.rebalancing import plan_topics
-from corral.ops.declarations.execution import Reassignment, run_step, steps, undo_step
+from corral.ops.declarations.execution import Reassignment, Validation, run_step, steps, undo_step
 from corral.ops.declarations.files import read_declarations
 from corral.ops.declarations.model import DeclarationError
 from corral.ops.declarations.plan import PRUNABLE, Policy, some_names
-from corral.ops.declarations.planner import make_plan, validate, wait_for_effect
+from corral.ops.declarations.planner import make_plan, wait_for_effect
+from corral.ops.declarations.validation import validate, validate_after_acls
 from corral.ops.reporter import counted
 from corral.system.collector import collecting_rarely
 
@@ -208,9 +209,17 @@ def _carry_out(cluster: Cluster, declared: Declarations, plan: Plan, throttle: i
                 carry_out(cluster, cluster.run(plan_topics, step.topics, None, step.replicas), throttle)
             except click.ClickException as error:
                 raise _failure([error.message], _PARTLY_DONE) from error
+        elif isinstance(step, Validation):
+            print_error("Validating the rest of the plan with the new ACLs")
+            if errors := cluster.run(validate_after_acls, declared, plan):
+                raise _failure(errors, _undo(cluster, plan))
         elif errors := _run_step(cluster, step):
-            is_undone = step.can_undo and not _run_step(cluster, undo_step(plan))
-            raise _failure(errors, _UNCHANGED if is_undone else _PARTLY_DONE)
+            raise _failure(errors, _undo(cluster, plan) if step.can_undo else _PARTLY_DONE)
+
+
+def _undo(cluster: Cluster, plan: Plan) -> str:
+    """Take the new ACLs back, and return the outcome for the user."""
+    return _PARTLY_DONE if _run_step(cluster, undo_step(plan)) else _UNCHANGED
 
 
 def _run_step(cluster: Cluster, step: Step) -> list[str]:

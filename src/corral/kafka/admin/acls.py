@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from corral.kafka.admin.results import outcome, scatter, to_controller
+from corral.kafka.admin.results import outcome, scatter, to_controller, to_each_broker
 from corral.kafka.client.errors import check
 from corral.kafka.protocol.messages.security import (
     AclCreation,
@@ -58,16 +58,26 @@ def _filter_fields(wanted: Filter, version: int) -> dict[str, Any]:
 async def describe_acls(client: KafkaClient, wanted: Filter) -> list[AclBinding]:
     """The ACLs that match a filter."""
 
-    async def attempt() -> DescribeAclsResponse:
-        connection = await client.broker(await client.controller_id())
-        request = DescribeAclsRequest(**_filter_fields(wanted, connection.version(DescribeAclsRequest)))
-        response = await connection.request(request, DescribeAclsResponse)
-        check(response.error_code, response.error_message)
-        return response
+    async def attempt() -> list[AclBinding]:
+        return await _describe(await client.broker(await client.controller_id()), wanted)
 
-    return [
-        _binding(resource, entry) for resource in (await client.retry(attempt)).resources for entry in resource.acls
-    ]
+    return await client.retry(attempt)
+
+
+async def describe_acls_of_brokers(client: KafkaClient, brokers: Iterable[int]) -> Results[int, list[AclBinding]]:
+    """All ACLs that each broker has now. Brokers learn of a change at different times. It does not retry."""
+
+    async def send(connection: BrokerConnection, batch: list[int]) -> dict[int, list[AclBinding]]:
+        return dict.fromkeys(batch, await _describe(connection, Filter()))
+
+    return await scatter(client, brokers, to_each_broker, send, retry_s=0)
+
+
+async def _describe(connection: BrokerConnection, wanted: Filter) -> list[AclBinding]:
+    request = DescribeAclsRequest(**_filter_fields(wanted, connection.version(DescribeAclsRequest)))
+    response = await connection.request(request, DescribeAclsResponse)
+    check(response.error_code, response.error_message)
+    return [_binding(resource, entry) for resource in response.resources for entry in resource.acls]
 
 
 async def create_acls(

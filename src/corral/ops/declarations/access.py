@@ -69,19 +69,21 @@ class Access:
     """What is known about the users that the caller and the brokers depend on.
 
     No request tells as which user the brokers log in. That user is a super user or has ClusterAction, unless the
-    cluster is open to all. Neither Apache's nor Corral's brokers show their super users.
+    cluster is open to all. Apache's and Corral's brokers show only whether they have super users.
     """
 
     def __init__(
         self, caller: str | None, brokers: Sequence[BrokerSettings], acls: Sequence[AclBinding] | None
     ) -> None:
         self.caller = caller
+        self._has_authorizer = acls is not None
         self._before = _ClusterRights(acls or ())
         self._with_acls = {entry.principal.removeprefix(USER_PREFIX) for _, entry in acls or ()}
         listed = (name.strip() for broker in brokers for name in (broker.get("super.users") or "").split(";"))
         self._super_users = {name.removeprefix(USER_PREFIX) for name in listed if name}
+        self._hides_super_users = not brokers or any(each.get("super.users", "") is None for each in brokers)
         self._may_be_open = not brokers or any((each.get(_OPEN, "false") or "").lower() != "false" for each in brokers)
-        # Apache's brokers list these keys, without a value, if they are set. Corral's never list them.
+        # Brokers list these keys, without a value, if they are set. Corral's do so since 0.4.
         self._hides_authorizer = any(each.keys().isdisjoint((_OPEN, "super.users")) for each in brokers)
         self._brokers_use_scram = not brokers or any(
             broker.get(key) in HASHES for broker in brokers for key in _MECHANISM_KEYS
@@ -100,6 +102,10 @@ class Access:
     def may_be_broker(self, user: str) -> bool:
         """Whether nothing shows that the brokers do not log in with a user's password."""
         return self._brokers_use_scram and not self._knows_brokers and user not in self._with_acls
+
+    def may_be_super_user(self, user: str) -> bool:
+        """Whether a user has no ACLs, which a super user does not need, and the brokers may have some."""
+        return self._has_authorizer and self._hides_super_users and user not in self._with_acls
 
     def why_needed(self, user: str, *, has_password: bool) -> str | None:
         """Why an undeclared user is not pruned; None if it may be."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.kafka.admin.acls import create_acls, delete_acls
@@ -15,8 +14,8 @@ from corral.kafka.admin.users import delete_password
 from corral.kafka.client.errors import ClientError
 from corral.kafka.security.acls import Filter, Permission
 from corral.ops.declarations.model import MECHANISM, USER_PREFIX
-from corral.ops.declarations.planner import by_count
 from corral.ops.declarations.user_plan import as_rules
+from corral.ops.declarations.validation import by_count
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, Mapping
@@ -50,7 +49,11 @@ class Reassignment(NamedTuple):
     replicas: int
 
 
-def steps(plan: Plan, declared: Declarations) -> list[Step | Reassignment]:
+class Validation:
+    """A step that validates the rest of the plan under its new ACLs. :func:`undo_step` takes back all before it."""
+
+
+def steps(plan: Plan, declared: Declarations) -> list[Step | Validation | Reassignment]:
     """The steps that have something to do.
 
     A user gets its password after its limits, and an ACL that denies is there as long as one that allows. Replicas are
@@ -64,26 +67,17 @@ def steps(plan: Plan, declared: Declarations) -> list[Step | Reassignment]:
         user = declared.users[binding.entry.principal.removeprefix(USER_PREFIX)]
         return user.problem(str(as_rules([binding])[0]), user.acls[binding])
 
-    def verification(operation: Callable[..., Any], items: Mapping[Any, Any]) -> Step:
-        def describe(key: ConfigResource | str) -> str:
-            topic = declared.topics[key if isinstance(key, str) else key.name]
-            return topic.problem("with the new ACLs, this user cannot change it")
-
-        validate, doubtful = partial(operation, validate_only=True), items if plan.added_acls else {}
-        return Step("Verifying the access to topics", validate, doubtful, describe, can_undo=True)
-
     def reassignments(counts: Mapping[str, int]) -> Iterator[Reassignment]:
         return (Reassignment(names, count) for count, names in by_count(counts).items())
 
     quotas = {(("user", name),): changes for name, changes in plan.quotas.items()}
     settings = {ConfigResource(ConfigType.TOPIC, name): changes for name, changes in plan.settings.items()}
-    ordered: list[Step | Reassignment] = [
-        # Brokers cannot validate ACLs. So they come first, while a refusal can still leave the cluster as it was.
+    # Brokers cannot validate ACLs. So they come first, while a refusal can still leave the cluster as it was.
+    first = [
         Step("Adding ACLs that deny", create_acls, acls(plan.added_acls, Permission.DENY), with_source, can_undo=True),
         Step("Adding ACLs", create_acls, acls(plan.added_acls, Permission.ALLOW), with_source, can_undo=True),
-        # An ACL can lock the caller out: one that denies, or the first one for a topic that was open to all.
-        verification(alter_configs, settings),
-        verification(create_partitions, plan.partitions),
+    ]
+    rest: list[Step | Reassignment] = [
         Step("Creating topics", create_topics, plan.new_topics),
         Step("Changing quotas", alter_quotas, quotas, lambda entity: entity[0][1]),
         Step("Setting passwords", _set_passwords, plan.passwords | plan.unverified_passwords),
@@ -96,7 +90,9 @@ def steps(plan: Plan, declared: Declarations) -> list[Step | Reassignment]:
         Step("Removing ACLs that deny", _delete_acls, acls(plan.removed_acls, Permission.DENY), _describe_acl),
         Step("Deleting topics", delete_topics, plan.deleted_topics),
     ]
-    return [step for step in ordered if isinstance(step, Reassignment) or step.items]
+    first = [step for step in first if step.items]
+    rest = [step for step in rest if isinstance(step, Reassignment) or step.items]
+    return [*first, *([Validation()] if first and rest else []), *rest]
 
 
 def undo_step(plan: Plan) -> Step:

@@ -150,7 +150,12 @@ class UserPlanner:
             self._add_line(Action.KEEP, name, f"the password is not declared, but stays, because {reason}")
         else:
             self._plan.deleted_passwords.append((name, MECHANISM))
-            self._add_line(Action.REMOVE, name, "delete the password", "the user can no longer log in")
+            warning = self._super_user_warning(name)
+            self._add_line(Action.REMOVE, name, "delete the password", "the user can no longer log in", warning)
+
+    def _super_user_warning(self, name: str) -> str | None:
+        is_possible = self._access.may_be_super_user(name)
+        return "it has no ACLs, so it may be a super user; the brokers do not show those" if is_possible else None
 
     def _plan_acls(self, user: User) -> None:
         plan, present = self._plan, dict.fromkeys(self._acls.get(user.name, ()))
@@ -213,6 +218,8 @@ class UserPlanner:
             text = f"delete its {', '.join(word for word, owners in parts if name in owners)}"
             has_denial = any(entry.permission == Permission.DENY for _, entry in self._acls.get(name, ()))
             warning = "without its ACLs that deny, those for all users apply to it" if has_denial else None
+            if name in self._mechanisms:
+                warning = warning or self._super_user_warning(name)
             self._add_line(Action.REMOVE, name, text, "its clients are locked out", warning)
         plan.notes += [f"not pruned, because {reason}: user {some_names(users)}" for reason, users in needed.items()]
         if len(plan.lines) > count and not names:

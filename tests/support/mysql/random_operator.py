@@ -18,6 +18,7 @@ import pymysql
 
 from corral.mysql.checks.task import check_task
 from corral.mysql.errors import HopelessError, UnreachableError
+from corral.mysql.sinks.database.checkpoints import CheckpointStore
 from corral.mysql.source.database import Source
 from corral.mysql.source.start_position import read_position
 from corral.mysql.verify.comparison import compare
@@ -168,6 +169,9 @@ class RandomOperator:
         if self._is_running:
             self._task.__exit__(None, None, None)
             self._is_running = False
+            # A server finishes DDL after its client has gone. That would collide with the DDL of a load.
+            lock = CheckpointStore(self._name)._lock
+            self._target.run(f"DO IF(GET_LOCK({lock}, {LIMIT_S:.0f}), RELEASE_LOCK({lock}), 0)")
 
     def _create_again(self):
         self._pause()

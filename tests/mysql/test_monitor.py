@@ -37,6 +37,7 @@ def task(wanted: Wanted = Wanted.RUNNING, workers: tuple[str, ...] = ("one",), *
     [
         (task(lag_s=1), []),
         (task(lag_s=61), ["lag"]),
+        (task(warnings=("shop.a lacks rows",)), ["warning"]),
         (task(at_ms=NOW_MS - 61_000), ["silent"]),
         (task(state=State.STARTING, at_ms=0, since_ms=0, worker=""), []),
         (task(workers=(), at_ms=NOW_MS - 1000), []),

@@ -28,6 +28,8 @@ class Difference(NamedTuple):
     """Empty if they do not."""
     is_evidence: bool = False
     """Whether neither an archive nor pruning explains it."""
+    is_older: bool = False
+    """Whether the copy is known to have differed in this way before the reason for the comparison."""
 
 
 def raise_for_errors(findings: Iterable[Finding]) -> None:

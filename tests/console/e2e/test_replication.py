@@ -30,6 +30,7 @@ def test_tasks_are_shown_and_controlled(tmp_path: Path) -> None:
 
     async def replicate(address: str) -> None:
         scene = Scene(address, tmp_path / "key")
+        scene.copying.warnings = ("shop.a lacks rows",)
         async with client.connect(address) as zk:
             scene.registry = Registry(zk, scene.vault, "ann")
             await scene.registry.create(NAME, SETTINGS)
@@ -55,9 +56,11 @@ def test_tasks_are_shown_and_controlled(tmp_path: Path) -> None:
             with running_console(Place("shop", server.address)) as url, browser_page() as page:
                 page.goto(f"{url}#/shop/replication")
                 page.get_by_text("idle is not run by any process").wait_for()
+                page.get_by_text("has a warning: shop.a lacks rows").wait_for()
                 page.get_by_role("row", name=NAME).click()
                 page.get_by_role("heading", name=NAME).wait_for()
                 page.get_by_text("● running").wait_for()
+                page.get_by_role("row", name="Warning shop.a lacks rows").wait_for()
                 page.screenshot(path=tmp_path / "task.png")
                 page.get_by_role("button", name="Pause").click()
                 page.get_by_text("● paused").wait_for()

@@ -120,6 +120,17 @@ class Shop(Task):
         ((text,),) = self.target.run(f"SELECT position FROM corral_replicator.tasks WHERE name = '{self.name}'")
         return read_position(json.loads(text)["gtids"])
 
+    def interrupt_ddl(self, monkeypatch):
+        """Run until the target has noted that a schema change begins."""
+
+        def interrupt(*_):
+            raise pymysql.OperationalError(2013, "the connection is lost")
+
+        with monkeypatch.context() as patch:
+            patch.setattr(Target, "_run_schema_change", interrupt)
+            with self, pytest.raises(UnreachableError):
+                self.fail()
+
     def wait_for_next_second(self):
         """The times of a table are whole seconds, of a clock that is some milliseconds late."""
         tasks, is_own = "corral_replicator.tasks", f"name = '{self.name}'"
@@ -134,6 +145,14 @@ class Shop(Task):
         with caplog.at_level(logging.INFO), self:
             self.wait(lambda: text in caplog.text)
             self.catch_up()
+
+    def warns(self, text):
+        """Wait until the status of the running task has a warning with a text."""
+        self.wait(lambda: self.status and text in "".join(self.status.warnings))
+
+    def has_no_warning(self):
+        """Wait until the running task has compared all doubtful tables, and warns of none."""
+        self.wait(lambda: self.status and not (self.status.tables_left or self.status.warnings))
 
     def count(self, table="t"):
         return self.tamper(f"SELECT COUNT(*) FROM {table}")[0][0]
@@ -167,6 +186,25 @@ def shop(server, own_name):
         return Shop(source, target, own_name[:20], statements)
 
     return make
+
+
+@pytest.fixture
+def inspect(monkeypatch):
+    """A running task inspects its tables only when the test calls this with the task. The call waits for that."""
+    due = []
+
+    def run_if_due(_, inspect_tables):
+        if due:
+            inspect_tables()
+            due.clear()
+
+    def request(task):
+        task.catch_up()
+        due.append(True)
+        task.wait(lambda: not due)
+
+    monkeypatch.setattr(InspectionTimer, "run_if_due", run_if_due)
+    return request
 
 
 def _sequences():
@@ -211,18 +249,34 @@ def test_an_emptied_table_gets_the_ddl_that_it_has_missed(shop):
         assert indexes_of(task.target, f"{task.name}.t") == indexes_of(task.source, f"{task.name}.t") + own
 
 
+def test_an_emptied_table_gets_the_ddl_that_no_shape_shows(shop):
+    columns = "id INT PRIMARY KEY, e ENUM('a', 'b'), p INT, CONSTRAINT f FOREIGN KEY (p) REFERENCES t (id)"
+    task = shop(*KEYED, f"CREATE TABLE c ({columns})", "INSERT INTO c VALUES (1, 'a', 1)")
+    task.copy("c")
+    task.tamper("ALTER TABLE c ADD KEY own (e)", "DELETE FROM c")
+    task.write("ALTER TABLE c MODIFY e ENUM('a', 'b', 'c') DEFAULT 'c', DROP FOREIGN KEY f", "UPDATE c SET e = 'c'")
+    task.copy("c")
+    ((_, definition),) = task.tamper("SHOW CREATE TABLE c")
+    assert [text in definition for text in ("DEFAULT 'c'", "KEY `own`", "FOREIGN")] == [True, True, False]
+
+
+def test_a_stop_during_ddl_hides_no_reloaded_table(shop, monkeypatch):
+    task = shop(*KEYLESS)
+    task.copy()
+    task.write("ALTER TABLE t ADD w INT", "INSERT INTO t (id) VALUES (2)")
+    task.interrupt_ddl(monkeypatch)
+    task.tamper("DROP TABLE t", "CREATE TABLE t (id INT, w INT)")
+    task.wait_for_next_second()
+    task.tamper("INSERT INTO t (id) VALUES (1), (2)")
+    task.stops("replaced or rebuilt at the target, and it is not a copy")
+
+
 @pytest.mark.parametrize("altered", ["t", "b"])
 def test_a_stop_during_ddl_hides_no_emptied_table(shop, monkeypatch, altered):
-    def interrupt(*_):
-        raise pymysql.OperationalError(2013, "the connection is lost")
-
     task = shop(*KEYED, "CREATE TABLE b LIKE t")
     task.copy()
     task.write(f"ALTER TABLE {altered} ADD w INT", "INSERT INTO t (id) VALUES (4)")
-    with monkeypatch.context() as patch:
-        patch.setattr(Target, "_run_schema_change", interrupt)
-        with task, pytest.raises(UnreachableError):
-            task.fail()
+    task.interrupt_ddl(monkeypatch)
     task.tamper("DELETE FROM t")
     with task:
         # It depends on the timing whether the table is still empty when the task may begin a snapshot.
@@ -266,6 +320,105 @@ def test_a_target_that_differs_on_purpose_only_gets_warnings(shop, caplog, monke
     task.tamper("ALTER TABLE t ADD own INT, ALGORITHM = COPY")
     task.logs(caplog, warning)
     assert not task.errors()
+
+
+@pytest.mark.parametrize("is_on_purpose", [False, True], ids=["repaired", "accepted"])
+def test_a_warning_stays_in_the_status_until_its_cause_has_ended(shop, is_on_purpose):
+    task = shop(*KEYED)
+    task.copy()
+    task.tamper("DELETE FROM t WHERE id = 2", "OPTIMIZE TABLE t")
+    for _ in range(2):
+        with task:
+            task.warns("1 rows are missing (`id` = 2): unless")
+    assert any("1 rows are missing" in finding.problem for finding in check_task(task.settings))
+    task.write("INSERT INTO t (id) VALUES (4)")
+    if is_on_purpose:
+        task.starting_at(read_position("checkpoint"))
+    else:
+        task.tamper("INSERT INTO t (id) VALUES (2)")
+    with task:
+        task.catch_up()
+        task.has_no_warning()
+    assert task.count() == 4 - is_on_purpose
+
+
+def test_a_table_that_cannot_be_compared_is_a_warning(shop):
+    task = shop("CREATE TABLE t (j JSON)", "INSERT INTO t VALUES ('1')", pair=(MYSQL, MARIADB))
+    task.copy()
+    task.tamper("OPTIMIZE TABLE t")
+    with task:
+        task.warns("t is still a copy of the source is unknown: it has no key")
+
+
+def test_a_load_after_a_delete_is_a_warning(shop, inspect):
+    task = shop(*KEYED)
+    task.copy()
+    task.wait_for_next_second()
+    task.tamper("DELETE FROM t", "INSERT INTO t VALUES (1, 7), (2, NULL), (3, NULL)")
+    with task:
+        task.warns("1 rows are changed (`id` = 1)")
+        task.tamper("DELETE FROM t", "INSERT INTO t (id) VALUES (1)")
+        task.write("INSERT INTO t (id) VALUES (4)")
+        inspect(task)
+        task.warns("2 rows are missing (`id` = 2)")
+
+
+_COPY = "CREATE TABLE u LIKE t", "INSERT INTO u SELECT * FROM t", "RENAME TABLE t TO old, u TO t", "DROP TABLE old"
+
+
+@pytest.mark.parametrize(
+    ("kind", "pair"),
+    [("missing", (MYSQL, MARIADB)), ("only at the target", (MARIADB, MYSQL))],
+    ids=["pruned", "archive"],
+)
+def test_a_difference_from_before_a_table_was_replaced_does_not_stop_the_task(shop, inspect, kind, pair):
+    task = shop(*KEYED, "INSERT INTO t (id) VALUES (4)", pair=pair)
+    task.copy()
+    with task:
+        (task.tamper if kind == "missing" else task.write)("SET sql_log_bin = 0", "DELETE FROM t WHERE id = 1")
+        task.write("INSERT INTO t (id) VALUES (5)")
+        inspect(task)
+        task.tamper(*_COPY)
+        task.write("INSERT INTO t (id) VALUES (6)")
+        inspect(task)
+        task.warns(f"1 rows are {kind} (`id` = 1)")
+    task.wait_for_next_second()
+    task.tamper(*_COPY)
+    with task:
+        task.warns(f"replaced or rebuilt at the target, and it is not a copy: 1 rows are {kind}")
+        task.wait(lambda: not task.status.tables_left)
+    task.wait_for_next_second()
+    task.tamper("DELETE FROM t WHERE id = 3", *_COPY)
+    task.stops("rows are missing")
+
+
+def test_an_old_dump_with_a_deleted_row_is_not_taken_for_an_archive(shop):
+    task = shop(*KEYED)
+    task.copy()
+    task.write("DELETE FROM t WHERE id = 1")
+    task.copy()
+    task.wait_for_next_second()
+    task.tamper("TRUNCATE t", KEYED[1])
+    task.stops("1 rows are only at the target")
+
+
+def test_other_values_do_not_stop_a_task_that_has_seen_a_mere_rebuild(shop, inspect):
+    task = shop(*KEYED)
+    with task:
+        inspect(task)
+        task.tamper("UPDATE t SET v = 7 WHERE id = 1", "OPTIMIZE TABLE t")
+        inspect(task)
+        task.warns("1 rows are changed")
+
+
+def test_others_may_write_to_an_archive_without_a_key(shop):
+    task = shop(*KEYLESS)
+    task.copy()
+    task.write("INSERT INTO t VALUES (2)")
+    task.wait_for_next_second()
+    task.tamper("INSERT INTO t VALUES (7), (8)")
+    with task:
+        task.warns("2 rows, and 4 at the target")
 
 
 def test_a_failover_to_a_node_with_the_same_server_id_is_no_reload(shop, caplog):
@@ -362,8 +515,8 @@ def test_other_values_stop_a_task_after_a_rebuild_until_a_rewind_accepts_them(sh
     task = shop(*KEYED)
     task.copy()
     task.tamper("UPDATE t SET v = 7 WHERE id = 1", "OPTIMIZE TABLE t")
-    task.stops("1 rows are changed")
-    with task.starting_at(task.own_position()):
+    task.stops("1 rows are changed.* `task rewind` to the position `checkpoint`")
+    with task.starting_at(read_position("checkpoint")):
         task.catch_up()
     task.tamper("OPTIMIZE TABLE t")
     task.logs(caplog, "1 rows are changed (`id` = 1): unless")
@@ -442,7 +595,9 @@ def test_a_two_way_task_warns_of_an_emptied_table(shop, caplog, monkeypatch):
     task.change(two_way=True)
     task.copy()
     task.tamper("SET sql_log_bin = 0", "DELETE FROM t")
-    task.logs(caplog, "t is empty at the target, and has rows at the source")
+    with task:
+        task.warns("t is empty at the target, and has rows at the source")
+    assert "t is empty at the target" in caplog.text
 
 
 def test_another_start_at_is_refused_until_a_rewind(shop):
@@ -952,5 +1107,8 @@ def test_a_task_from_topics_stops_at_an_emptied_table(shop, broker):
     writer.tamper("DELETE FROM t")
     reader.stops("lacks the records before the checkpoint")
     assert "was emptied" in reader.errors()
+    with reader.starting_at(read_position("checkpoint")):
+        reader.wait(lambda: reader.status)
+    assert (writer.count(), reader.errors()) == (0, "")
     with reader.starting_at(read_position("")):
         reader.wait(writer.is_same)

@@ -128,6 +128,18 @@ def test_a_newer_format_is_neither_run_nor_changed(
     play(server, tmp_path / "key", scenario)
 
 
+def test_the_status_shows_the_warnings_of_a_run(server: Server, tmp_path: Path) -> None:
+    async def scenario(scene: Scene) -> None:
+        scene.copying.warnings = tuple(f"table {number} lacks rows" for number in range(12))
+        await scene.registry.create("shop", SETTINGS)
+        await scene.start("one")
+        task = await scene.until("shop", lambda task: task.state is State.RUNNING)
+        shown = [text for word, text in tasks._describe(task) if word == "warning"]
+        assert shown == [*scene.copying.warnings[:10], "the log has 2 more warnings"]
+
+    play(server, tmp_path / "key", scenario)
+
+
 def test_people_pause_rewind_change_and_stop(server: Server, tmp_path: Path) -> None:
     async def scenario(scene: Scene) -> None:
         registry = scene.registry

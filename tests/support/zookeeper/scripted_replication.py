@@ -28,6 +28,7 @@ class Status:
     lag_s: float = 0.5
     log_kept_s: float = 0
     log_bytes: int = 0
+    warnings: tuple[str, ...] = ()
 
 
 class Copying:
@@ -40,6 +41,7 @@ class Copying:
         self.snapshots: list[tuple[str, ...]] = []
         self.active: dict[str, int] = {}
         self.fault: Exception | None = None
+        self.warnings: tuple[str, ...] = ()
 
     def of(self, worker: str) -> Callable[..., Run]:
         def make_run(name: str, settings: Any, position: Any, report: Any, notes: Any, snapshots: Any) -> Run:
@@ -79,7 +81,7 @@ class Run:
                 raise copying.fault
             copying.notes.append(self.notes.read())
             self.notes.write(f"from {self.worker}", now=True)
-            self.report(Status(self.position or "1"))
+            self.report(Status(self.position or "1", warnings=copying.warnings))
             self.stopped.wait()
         finally:
             copying.active[name] -= 1

@@ -24,6 +24,7 @@ from corral.cli.replicator.task_changes import change_task
 from corral.cli.replicator.task_outcome import Outcome, wait_for_outcome
 from corral.cli.replicator.tasks_file import read_tasks
 from corral.cli.replicator.verify import comparison_options, verify_task
+from corral.mysql.binlog.positions import CHECKPOINT
 from corral.mysql.settings import read_task
 from corral.mysql.tasks.acls import set_acl
 from corral.mysql.tasks.registry import Registry, UnknownTaskError
@@ -82,7 +83,7 @@ def _row(found: Task, now_ms: int) -> tuple[Any, ...]:
         report.rows_per_s,
         found.workers[0] if found.workers else None,
         age_s,
-        report.reason or None,
+        report.reason or next(iter(report.warnings), None),
     )
 
 
@@ -102,6 +103,8 @@ def _describe(found: Task) -> Iterator[tuple[str, object]]:
     yield "state", f"{found.state.value} since {_time(report.since_ms)}" if report.since_ms else found.state.value
     if report.reason:
         yield "reason", report.reason
+    for warning in report.warnings:
+        yield "warning", warning
     if found.state is not State.NO_WORKER and report.lag_s is not None:
         yield "behind", f"{report.lag_s:g} s"
     rows = f"{report.copied_rows:,} copied and {report.changed_rows:,} changed by this worker"
@@ -239,9 +242,17 @@ def move(name: str, zookeeper: Service, key_file: Path) -> None:
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @service_options
 def rewind(name: str, position: str, yes: bool, zookeeper: Service, key_file: Path) -> None:
-    """Continue a task from another POSITION: a set of GTIDs, or FILE:OFFSET in the source's binlog."""
+    """Continue a task from another POSITION: a set of GTIDs, or FILE:OFFSET in the source's binlog.
+
+    With the POSITION `checkpoint`, the task stays where it is, and accepts the rows that differ at the target.
+    """
+    effect = (
+        "Differences at the target are accepted"
+        if position == CHECKPOINT
+        else f"Changes after {position} are applied again"
+    )
     if not yes:
-        click.confirm(f"Changes after {position} are applied again. Rewind {name}?", abort=True)
+        click.confirm(f"{effect}. Rewind {name}?", abort=True)
     _ask(name, zookeeper, lambda registry: registry.rewind(name, position))
 
 

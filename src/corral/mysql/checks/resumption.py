@@ -17,6 +17,7 @@ from corral.mysql.sinks.database.ownership import (
     EMPTIED,
     REFILLED,
     REPLACED,
+    UNLESS_ON_PURPOSE,
     Change,
     check_reloaded,
     check_taken_tables,
@@ -131,6 +132,8 @@ def check_copies(
             )
         elif mark is not None and mark.difference and change is Change.NONE:
             yield Finding(True, describe_difference(table, mark), AFTER_DIFFERENCE)
+        elif mark is not None and mark.warning and change is Change.NONE and not (is_moved or mark.is_suspect):
+            yield Finding(False, mark.warning, UNLESS_ON_PURPOSE)
         elif change is not Change.NONE or is_moved or (mark is not None and mark.doubt):
             cause = REFILLED if change is Change.REFILLED else REPLACED
             reason = "rename has changed" if is_moved else (mark and mark.doubt) or cause

@@ -57,6 +57,9 @@ def find_problems(task: Task, limits: Limits, now_ms: int) -> Iterator[Problem]:
     if task.control.wanted is not Wanted.STOPPED:
         yield from _find_purge(task, now_ms)
         yield from _find_differences(task)
+        if warnings := task.report.warnings:
+            count = "a warning" if len(warnings) == 1 else "several warnings, such as"
+            yield Problem(task.name, "warning", f"has {count}: {warnings[0]}")
     if task.control.wanted is not Wanted.RUNNING:
         return
     report, state = task.report, task.state

@@ -47,6 +47,8 @@ class Audit:
         """Where in the binlog the target is known to be, and where the comparison waits for it."""
         self._results: list[tuple[TableName, int, Difference | None]] = []
         self._undecided: set[TableName] = set()
+        self._failures: dict[TableName, str] = {}
+        """Why the last comparison of a table has failed."""
         self._backoff = Backoff(_FIRST_RETRY_S, _LONGEST_RETRY_S, clock=self._clock.monotonic_s)
         self._retry_s = 0.0
 
@@ -54,6 +56,11 @@ class Audit:
     def tables_left(self) -> int:
         """How many doubtful tables have not had a comparison yet."""
         return len(self._sink.doubts.keys() - self._undecided)
+
+    @property
+    def warnings(self) -> list[str]:
+        """One for each doubtful table that could not be compared."""
+        return [self._failures[name] for name in sorted(self._undecided & self._sink.doubts.keys())]
 
     def close(self) -> None:
         """End the comparison."""
@@ -106,12 +113,14 @@ class Audit:
             try:
                 difference = self._compare(name)
             except Exception as error:
+                reason = error.args[-1] if error.args else repr(error)
+                self._failures[name] = f"whether {name} is still a copy of the source is unknown: {reason}"
                 # A connection that another thread closes can raise anything.
                 if self._is_closed:
                     return
                 if not isinstance(error, pymysql.MySQLError | ReplicationError):
                     raise
-                log.warning("whether %s is still a copy of the source is unknown: %s", name, error.args[-1])
+                log.warning("%s", self._failures[name])
             finally:
                 self._results.append((name, number, difference))
 

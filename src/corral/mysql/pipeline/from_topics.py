@@ -17,7 +17,7 @@ from corral.kafka.client.errors import ClientError
 from corral.kafka.client.reading.consumer import ConsumerReader
 from corral.kafka.client.reading.events import AnotherLogError, Deleted, TruncatedError
 from corral.kafka.protocol.partitions import EARLIEST, TopicPartition
-from corral.mysql.binlog.positions import Position
+from corral.mysql.binlog.positions import CHECKPOINT, Position
 from corral.mysql.checks.task import check_task
 from corral.mysql.errors import CollisionError, PurgedError, ReplicationError, UnreachableError
 from corral.mysql.findings import raise_for_errors
@@ -93,7 +93,8 @@ class TopicReplication(Replication):
             properties, group = client_properties(settings.source_topics), f"corral-replicator-{settings.name}"
             reader = ConsumerReader(properties, group, tuning=_PREFETCH, clock=self._clock, stopped=self._stopped)
             with closing(reader):
-                follower = _Follower(settings, reader, target, tables, self._start or start, self._report)
+                start = start if self._start is None or self._start.gtids == CHECKPOINT else self._start
+                follower = _Follower(settings, reader, target, tables, start, self._report)
                 follower.begin(is_rewound=self._start is not None)
                 follower.skips, self._start, self._skips = self._skips, None, False
                 while not self._stopped.is_set():

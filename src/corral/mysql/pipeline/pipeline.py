@@ -309,7 +309,8 @@ class Pipeline:
 
     def _status(self, lag_s: float) -> Status:
         counts = len(self._snapshot.pending) + self._audit.tables_left, self._copied_rows, self._changed_rows
-        return Status(self._position, *counts, lag_s, self._sink.conflicts, self._log_kept_s)
+        warnings = (*self._sink.warnings, *self._audit.warnings)
+        return Status(self._position, *counts, lag_s, self._sink.conflicts, self._log_kept_s, warnings=warnings)
 
     # Rows of prepared XA transactions: see corral.mysql.source.xa.KeptRows
 

@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import pymysql
 
+from corral.mysql.binlog.positions import CHECKPOINT
 from corral.mysql.checks.resumption import check_start_at
-from corral.mysql.errors import DivergedError, HopelessError
+from corral.mysql.errors import DivergedError, HopelessError, ReplicationError
 from corral.mysql.findings import raise_for_errors
 from corral.mysql.source.continuation import Resumption
 from corral.mysql.source.server_facts import NOT_IN_LOG, check_continuation
@@ -41,6 +42,11 @@ def start_sink(context: SinkContext, sink: Sink, rewind: Position | None = None,
         gap: check nothing, and mark the position with this :attr:`Position.gap`. The log must not be read then.
     """
     stored = sink.checkpoint
+    if rewind is not None and rewind.gtids == CHECKPOINT:
+        if stored.position is None:
+            raise ReplicationError("the task has no checkpoint yet: start it without a rewind")
+        sink.note_confirmed()
+        rewind = None
     rewind = rewind and resolve_position(context.source, rewind)
     if rewind is None and not gap:
         raise_for_errors(check_start_at(context.settings, context.source, stored))

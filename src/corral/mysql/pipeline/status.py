@@ -37,6 +37,8 @@ class Status:
     """How long the source keeps its log; 0: for ever."""
     log_bytes: int = 0
     """What this run has read of the source's log."""
+    warnings: tuple[str, ...] = ()
+    """What may be wrong at the target and does not stop the task."""
 
 
 class Reporter:

@@ -208,6 +208,10 @@ class Sink(ABC):
         """Called before :meth:`start` when a person has chosen another position than the checkpoint."""
         return
 
+    def note_confirmed(self) -> None:
+        """Called before :meth:`start` when a person has accepted the target as it is at the checkpoint."""
+        return
+
     def note_diverged(self, position: Position) -> None:
         """Called after :meth:`start` of a rewind, if no log leads from the checkpoint to the source's rows."""
         return
@@ -219,6 +223,11 @@ class Sink(ABC):
     def end_doubt(self, name: TableName, difference: Difference) -> None:
         """Called when one of :attr:`doubts` was compared."""
         return
+
+    @property
+    def warnings(self) -> list[str]:
+        """What may be wrong at the target and does not stop the task, for its status."""
+        return []
 
     @property
     def covered(self) -> Sequence[Sequence[str]] | None:

@@ -40,6 +40,8 @@ _SILENT_S: Final = 10.0
 """A run that reports nothing for this long is asked what it waits for."""
 _RECOVERED_S: Final = 10.0
 """A run that reports for this long has overcome the failures before it."""
+_WARNINGS_MAX: Final = 10
+_WARNING_LENGTH: Final = 1000
 STUCK_AFTER_S: Final = 120.0
 """A run that reports nothing for this long, and does not know why, is stuck."""
 
@@ -267,6 +269,7 @@ class _Work:
             conflicts=status.conflicts,
             log_kept_s=status.log_kept_s,
             log_bytes=status.log_bytes,
+            warnings=_shorten(status.warnings),
             reached_ms=self._clock.wall_ms() - int(status.lag_s * 1000),
         )
 
@@ -336,6 +339,15 @@ class _Work:
             return len(failures.workers) >= _WORKERS_MAX
 
         return await retry(self._zk, note)
+
+
+def _shorten(warnings: tuple[str, ...]) -> tuple[str, ...]:
+    """Fit warnings into the report, which is written to a znode each second."""
+    shown = tuple(
+        text[:_WARNING_LENGTH].encode(errors="backslashreplace").decode() for text in warnings[:_WARNINGS_MAX]
+    )
+    more = len(warnings) - len(shown)
+    return (*shown, f"the log has {more} more warnings") if more else shown
 
 
 def _in_thread(call: Callable[[], None], name: str) -> asyncio.Future[None]:

@@ -138,6 +138,8 @@ class Report(_Stored):
     """Up to when the changes of the source are applied."""
     log_kept_s: float = 0.0
     """How long the source keeps its log; 0: for ever, or unknown."""
+    warnings: tuple[str, ...] = ()
+    """What may be wrong at the target and has not stopped the task."""
     notes: str = ""
     """What the run has left for the next one. See :class:`corral.mysql.sinks.base.Notes`."""
     pending_position: str | None = None
@@ -145,7 +147,11 @@ class Report(_Stored):
     pending_snapshots: tuple[str, ...] = ()
     """Requested snapshots that no run has stored yet."""
 
-    READERS: ClassVar[Mapping[str, Callable[[Any], object]]] = {"state": State, "pending_snapshots": tuple}
+    READERS: ClassVar[Mapping[str, Callable[[Any], object]]] = {
+        "state": State,
+        "pending_snapshots": tuple,
+        "warnings": tuple,
+    }
 
 
 @dataclass(frozen=True, slots=True)

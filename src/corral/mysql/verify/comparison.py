@@ -11,6 +11,7 @@ from decimal import Decimal
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+import pymysql
 from pymysql.constants import ER
 
 from corral.mysql.binlog.json_documents import TypedJson
@@ -21,7 +22,7 @@ from corral.mysql.schema.selection import Selection
 from corral.mysql.schema.statement_tokens import with_other_names
 from corral.mysql.servers import quoted
 from corral.mysql.sinks.database.checkpoints import has_other_writers, read_marks, read_table_states
-from corral.mysql.sinks.database.ownership import REFILLED
+from corral.mysql.sinks.database.ownership import INHERITED, REFILLED, REPLACED
 from corral.mysql.source.database import Source
 from corral.mysql.source.json_types import JsonTypes, can_list_types
 from corral.mysql.source.privileges import check_readable, check_visibility, is_denied
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
     from corral.mysql.schema.selection import TableName
     from corral.mysql.schema.tables import TableSchema
     from corral.mysql.settings import TaskSettings
+    from corral.mysql.sinks.database.marks import Mark
     from corral.mysql.verify.wider_types import Normalizers
 
 _ROWS: Final = 5000
@@ -157,7 +159,24 @@ def audit_table(
         raise ReplicationError(str(result.problem))
     kinds = {"missing": result.missing, "changed": result.changed, "only at the target": result.added}
     text = ", ".join(f"{len(keys)} rows are {kind} ({keys[0]})" for kind, keys in kinds.items() if keys)
-    return Difference(result.problem or text, is_evidence=bool(result.changed))
+    is_older = not (result.problem or result.changed) and _is_older(source, target, settings, name, catch_up)
+    return Difference(result.problem or text, is_evidence=bool(result.changed), is_older=is_older)
+
+
+def _is_older(
+    source: Source, target: Source, settings: TaskSettings, name: TableName, catch_up: Callable[[], None]
+) -> bool:
+    """Whether the last inspection shows that a suspect copy was an archive, or pruned, and nothing else differs."""
+    mark = read_marks(target.query, settings.name).get(settings.selection.target(name))
+    if mark is None or not (mark.is_suspect and mark.later_rows and mark.doubt in (REPLACED, INHERITED)):
+        return False
+    try:
+        return _ArchiveAudit(source, target, settings, name, catch_up, mark).run(0).is_same
+    except pymysql.MySQLError as error:
+        # The key of the target may have a column that the source lacks.
+        if error.args[0] != ER.BAD_FIELD_ERROR:
+            raise
+        return False
 
 
 def _compare_indexes(
@@ -600,3 +619,34 @@ class _Audit(_Comparison):
             # The task writes a row that changes as a whole, or stops at a conflict.
             found = {key: now for key, now in read(found).items() if now[0] == found[key][0]}
         return self._classify({key: rows for key, rows in found.items() if self._counts(*rows)})
+
+
+class _ArchiveAudit(_Audit):
+    """An audit that ignores what :attr:`Mark.first_row` and :attr:`Mark.later_rows` explain."""
+
+    def __init__(
+        self,
+        source: Source,
+        target: Source,
+        settings: TaskSettings,
+        name: TableName,
+        catch_up: Callable[[], None],
+        mark: Mark,
+    ) -> None:
+        super().__init__(source, target, settings, name, catch_up)
+        self._task = settings.name
+        self._mark = mark
+
+    def _compare_ranges(self, sides: tuple[_Side, _Side], patience_s: float, *, reads_all: bool) -> None:
+        first_row = self._mark.first_row
+        if first_row and not sides[0].read(first_row):
+            # The DELETE of that row may be on the way. Then the task removes it from the mark.
+            self._catch_up()
+            mark = read_marks(self._servers[1].query, self._task).get(self._selection.target(self._result.name))
+            self._may_add |= mark is not None and mark.first_row == first_row and bool(sides[1].read(first_row))
+        super()._compare_ranges(sides, patience_s, reads_all=reads_all)
+
+    def _find_suspects(self, sides: tuple[_Side, _Side], where: str, copied_rows: int) -> list[str]:
+        earlier = f"({where}) AND NOT ({self._mark.later_rows})"
+        pruned = {} if sides[1].read(earlier, 1) else sides[0].read_by_key(earlier)
+        return [key for key in super()._find_suspects(sides, where, copied_rows) if key not in pruned]

@@ -12,6 +12,7 @@ export const taskState = (state) => h(`span.${KINDS[state] || "faint"}`, `● ${
 /** The last report of a task that does not run says nothing about now. */
 const isFlowing = (task) => task.state === "running" || task.state === "copying";
 export const taskLag = (task) => (isFlowing(task) && task.report.lag_s != null ? duration(task.report.lag_s * 1000) : "–");
+const remark = (task) => task.report.reason || task.report.warnings[0];
 const rowRate = (task) => number(isFlowing(task) ? task.report.rows_per_s : 0);
 
 async function act(context, name, action, more = {}) {
@@ -25,7 +26,7 @@ async function openList(context) {
     { title: "Task", cell: (task) => [h("b.inline", task.name), task.group && h("span.faint", ` in ${task.group}`)] },
     { title: "From", cell: (task) => task.source, wide: true },
     { title: "To", cell: (task) => task.target, wide: true },
-    { title: "State", cell: (task) => [taskState(task.state), task.report.reason && h(".faint", task.report.reason)] },
+    { title: "State", cell: (task) => [taskState(task.state), remark(task) && h(".faint", remark(task))] },
     { title: "Lag", cell: (task) => taskLag(task), number: true },
     { title: "Rows/s", cell: (task) => rowRate(task), number: true },
     { title: "Run by", cell: (task) => task.workers[0] || "–", wide: true },
@@ -110,6 +111,7 @@ async function openTask(context) {
     const facts = [
       ["State", [taskState(task.state), ` since ${time(report.since_ms)}`]],
       report.reason && ["Reason", report.reason],
+      ...report.warnings.map((text) => ["Warning", text]),
       ["Position", h("code", report.position || "–")],
       ["Rows", `${number(report.copied_rows)} copied, ${number(report.changed_rows)} changed by this run`],
       report.tables_left > 0 && ["Snapshot", `${report.tables_left} tables are left`],

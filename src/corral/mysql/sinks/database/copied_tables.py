@@ -19,7 +19,7 @@ from corral.mysql.sinks.database.checkpoints import selection_of
 from corral.mysql.sinks.database.implied_clauses import ImpliedClauses
 from corral.mysql.sinks.database.marks import has_rows, read_update_times
 from corral.mysql.sinks.database.own_rows import UndecidedError
-from corral.mysql.sinks.database.ownership import EMPTIED, Change, check_taken_tables
+from corral.mysql.sinks.database.ownership import EMPTIED, INHERITED, WARNED, WRITTEN, Change, check_taken_tables
 from corral.mysql.sinks.database.row_statements import hidden_value
 from corral.mysql.source.snapshot import Phase, TableState
 
@@ -38,7 +38,6 @@ if TYPE_CHECKING:
 
 _SAMPLE_ROWS: Final = 10_000
 """So that the search for hidden values does not hold up the start of a task."""
-_INHERITED: Final = "the task is new, and continues the checkpoint of an earlier one with its name"
 
 log = logging.getLogger("corral.replicator")
 
@@ -93,6 +92,8 @@ class CopiedTables:
         self._fills_emptied = fills_emptied
         self._unfilled: set[TableName] = set()
         """The tables that may have been emptied, and have got no snapshot."""
+        self._is_postponed = False
+        """Whether :meth:`reconcile` comes after writes of this run, which then look like those of others."""
         self._source = source
         self._target = target
         self._selection = selection
@@ -185,14 +186,29 @@ class CopiedTables:
             # Before a skip, a person may have inserted the rows of that transaction.
             is_due = mark and (name in written or mark.difference) and (mark.is_suspect or not skips)
             if mark and is_due and not (mark.has_key or mark.differs):
-                self._refuse_newer_rows(name)
+                self._refuse_newer_rows(name, may_be_archive=not (mark.is_suspect or self._is_postponed))
+        self._doubt_changed([] if self._is_postponed else written)
 
-    def _refuse_newer_rows(self, name: TableName) -> None:
+    def _doubt_changed(self, written: Collection[TableName]) -> None:
+        """Compare the tables that others may have loaded after a DELETE, or have repaired after a warning."""
+        for name in sorted(self._complete):
+            mark = self.watch.mark(name)
+            if mark is None or mark.doubt:
+                continue
+            may_differ = mark.differs or not self.watch.stops
+            if mark.warning:
+                self.watch.doubt(name, WARNED, is_suspect=False)
+            elif name in written and not (may_differ or self._target.has_other_writers(self._selection.target(name))):
+                self.watch.doubt(name, WRITTEN, is_suspect=False)
+
+    def _refuse_newer_rows(self, name: TableName, *, may_be_archive: bool) -> None:
         """Stop before the rows of a table without a key are doubled. A comparison needs the changes applied first."""
         if self._source.sharing(self._selection, name) or self._target.has_other_writers(self._selection.target(name)):
             return
         with suppress(UndecidedError):
-            if rows := self._find_own_rows(name):
+            rows = self._find_own_rows(name)
+            # No newer dump has more rows than the source ever had since the checkpoint. An archive may.
+            if rows and not (may_be_archive and self._own_rows and self._own_rows.exceeds_backlog(name)):
                 text = f"it has {rows} more than the source had at the checkpoint"
                 self.watch.judge(name, Difference(text, is_evidence=True))
 
@@ -258,7 +274,7 @@ class CopiedTables:
         committed_s = self._target.committed_s
         written = [name for name in names if written_s.get(target(name), 0) > committed_s]
         for name in names if start is Start.INHERITED else ():
-            watch.doubt(name, _INHERITED, is_suspect=name in written)
+            watch.doubt(name, INHERITED, is_suspect=name in written)
         for name in written:
             # With a key, a change that meets another row is a conflict, and a repair is possible.
             if (mark := watch.mark(name)) and not mark.has_key:
@@ -273,13 +289,15 @@ class CopiedTables:
         mark = self.watch.mark(name)
         return mark is not None and sighting.change_since(mark) is not Change.NONE
 
-    def doubt_emptied(self) -> None:
-        """For a run that must postpone :meth:`reconcile`. By then, its own rows would hide that a table was emptied."""
-        names = [name for name in self._begun() if (mark := self.watch.mark(name)) and mark.has_rows]
-        seen = self.watch.look(names)
-        for name in names:
-            if (sighting := seen.get(self._selection.target(name))) and not sighting.has_rows:
+    def doubt_emptied_or_loaded(self) -> None:
+        """For a run that must postpone :meth:`reconcile`. By then, its own rows and DDL would hide what others did."""
+        self._is_postponed = True
+        marks = {name: mark for name in self._begun() if (mark := self.watch.mark(name))}
+        seen = self.watch.look(marks)
+        for name, mark in marks.items():
+            if mark.has_rows and (sighting := seen.get(self._selection.target(name))) and not sighting.has_rows:
                 self.watch.doubt(name, EMPTIED)
+        self.watch.doubt_loaded(marks, seen)
 
     def resume_filling(self) -> None:
         """From now on, a copy that others have emptied gets a snapshot, if the settings allow snapshots."""
@@ -606,6 +624,8 @@ class CopiedTables:
             self.watch.store(name, None)
         elif state.copied:
             self.watch.note_copied(name)
+            if state.phase is Phase.DONE:
+                self.watch.note_complete(name)
         if not self._pending:
             self.watch.add_ids()
         if state is not None and state.phase is Phase.COPYING:

@@ -33,15 +33,16 @@ class EmptyCopies:
         self._selection = selection
         self._sightings: Counter[TableName] = Counter()
 
+    @property
+    def warnings(self) -> list[str]:
+        """One for each table that is still empty."""
+        return [_describe(name) for name, count in self._sightings.items() if count >= _SIGHTINGS]
+
     def warn(self, names: Iterable[TableName]) -> None:
         """Inspect these tables of the source. Call it when the task has caught up."""
         self._sightings = Counter({name: self._sightings[name] + 1 for name in filter(self._is_emptied, names)})
         for name in (name for name, count in self._sightings.items() if count == _SIGHTINGS):
-            log.warning(
-                "%s is empty at the target, and has rows at the source. Unless the opposite task is behind, the"
-                " two servers differ: `corral replicator verify --repair TASKS` corrects that",
-                name,
-            )
+            log.warning("%s", _describe(name))
 
     def _is_emptied(self, name: TableName) -> bool:
         try:
@@ -51,3 +52,10 @@ class EmptyCopies:
             if error.args[0] not in (ER.NO_SUCH_TABLE, ER.BAD_DB_ERROR, ER.TABLEACCESS_DENIED_ERROR):
                 raise
             return False
+
+
+def _describe(name: TableName) -> str:
+    return (
+        f"{name} is empty at the target, and has rows at the source. Unless the opposite task is behind, the"
+        " two servers differ: `corral replicator verify --repair TASKS` corrects that"
+    )

@@ -60,6 +60,18 @@ class Mark:
     """Whether there is evidence for the doubt. Without it, rows may differ on purpose, so the task only warns."""
     difference: str = ""
     """What the last such comparison has found."""
+    warning: str = ""
+    """A difference that has not stopped the task. It stays until the rows are the same, or a person accepts it."""
+    first_row: str = ""
+    """The condition for the row with the lowest key at the last inspection; empty if the task has deleted rows since.
+
+    If the source lacks that row, the table was an archive before anybody replaced it."""
+    later_rows: str = ""
+    """The condition for that key and all higher ones. The table lacked the other rows before anybody replaced it."""
+    is_made: bool = False
+    """Whether the task has created the table."""
+    has_missed_ddl: bool = False
+    """Whether DDL may have changed the source's table while this one got no changes."""
     is_altered: bool = False
     """Whether DDL has changed the table since its columns and indexes were compared with the source's."""
     made: Shape = field(default_factory=dict)
@@ -101,7 +113,9 @@ class Marks:
         self.written: set[TableName] = set()
         """The tables that the task has written to since it has inspected them. This is not stored."""
         self.well_filled: set[TableName] = set()
-        """Those of them that have so many rows that :meth:`note_inserts` may be left out. That saves time."""
+        """The written tables that have at least ``_WELL_FILLED_ROWS`` rows.
+
+        More inserts cannot change their marks, so the caller saves time by not calling :meth:`note_inserts`."""
 
     def load(self, marks: Mapping[TableName, Mark]) -> None:
         """Take what the previous run has committed."""
@@ -126,6 +140,13 @@ class Marks:
         self.well_filled.discard(table)
         self._touched.add(table)
 
+    def set_first_row(self, table: TableName, first_row: str, later_rows: str) -> None:
+        """Set two fields of a mark. Unlike :meth:`put`, this keeps the count of its rows."""
+        mark = self._marks[table]
+        if (mark.first_row, mark.later_rows) != (first_row, later_rows):
+            mark.first_row, mark.later_rows = first_row, later_rows
+            self._touched.add(table)
+
     def note_inserts(self, table: TableName, count: int) -> None:
         """Note that the task has inserted rows."""
         self.written.add(table)
@@ -144,6 +165,8 @@ class Marks:
         mark = self._marks.get(table)
         if mark is None:
             return
+        if mark.first_row and (added is None or added < 0):
+            self.set_first_row(table, "", mark.later_rows)
         least = 0 if added is None else self._least_rows.get(table, int(mark.has_rows)) + added
         self._least_rows[table] = least if least > 0 else 0
         if mark.has_rows != (least > 0):

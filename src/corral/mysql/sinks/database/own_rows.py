@@ -103,6 +103,16 @@ class OwnRows:
             raise result
         return result
 
+    def exceeds_backlog(self, name: TableName) -> bool:
+        """Whether the copy of a table has more rows than the source has had at any time since the task's position."""
+        schema, copy = self._source.schema(name), self._target.tables.schema(self._selection.target(name))
+        if schema is None or copy is None:
+            return False
+        backlog = _Backlog(self._source, self._target, self._selection, self._replica_id, name, name)
+        with suppress(UndecidedError, _RemovedError, _RenamedError, _SwappedError):
+            return bool(self._compare_counts(backlog, schema, copy, subtracts_inserts=False))
+        return False
+
     def _search(self, name: TableName, copy: TableSchema) -> str:
         self._logged_s = -math.inf
         self._report(copy, 0)
@@ -198,11 +208,13 @@ class OwnRows:
                 return f"the row {reader.is_row(own[0])}" + f" and at least {len(own) - 1} others" * (len(own) > 1)
         return ""
 
-    def _compare_counts(self, backlog: _Backlog, schema: TableSchema, copy: TableSchema) -> str:
+    def _compare_counts(
+        self, backlog: _Backlog, schema: TableSchema, copy: TableSchema, *, subtracts_inserts: bool = True
+    ) -> str:
         """For a table without a key, or whose key DDL changes. Rows that the target lacks hide as many of its own."""
         source, condition, before = self._source, self._condition(backlog.name), self._source.position()
         # Otherwise the count may lack rows that the backlog inserts.
-        counts_inserts = condition == "TRUE" and not schema.row_end and before.has_gtids
+        counts_inserts = subtracts_inserts and condition == "TRUE" and not schema.row_end and before.has_gtids
         counts_inserts = counts_inserts and source.shows_all_before(before)
         ours = int(source.query(f"SELECT COUNT(*) FROM {quoted(*schema.name)} WHERE {condition}")[0][0])
         for event, is_own in backlog:

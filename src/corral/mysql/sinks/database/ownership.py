@@ -29,11 +29,18 @@ if TYPE_CHECKING:
 REPLACED: Final = "it was replaced or rebuilt at the target"
 EMPTIED: Final = "it was emptied at the target"
 REFILLED: Final = "another task that writes to it has found it empty"
+INHERITED: Final = "the task is new, and continues the checkpoint of an earlier one with its name"
+REBUILT: Final = "it was rebuilt at the target"
+WRITTEN: Final = "others have changed its rows at the target"
+WARNED: Final = "an earlier comparison has found a difference"
+NEVER_STOPPING: Final = (REBUILT, WRITTEN, WARNED)
+"""The doubts about a table that is still the task's own. A repair needs a running task, so they end in a warning."""
 UNLESS_ON_PURPOSE: Final = (
     "unless the rows differ on purpose, run `corral replicator task snapshot TASK DATABASE.TABLE --zookeeper HOST:PORT`"
+    ". If they do, `task rewind` to the position `checkpoint`"
 )
 AFTER_DIFFERENCE: Final = (
-    "if the rows differ on purpose, as in an archive, `task rewind` to the task's own position. If the target was"
+    "if the rows differ on purpose, as in an archive, `task rewind` to the position `checkpoint`. If the target was"
     " loaded from a dump, load it again and `task rewind` to the position of the dump. To replace all its rows, drop or"
     " empty the table, or run `corral replicator task snapshot TASK DATABASE.TABLE --zookeeper HOST:PORT`"
 )
@@ -82,7 +89,8 @@ class Sighting(NamedTuple):
     def new_mark(self, origin: TableName, *, is_made: bool = False, is_left: bool = False) -> Mark:
         """The first mark of the table. If it lacks the rows of other tasks, its generation tells them."""
         has_lost_rows = not self.has_rows and any(is_made or other.has_rows for other in self.others)
-        return Mark(origin, self.identity, self.has_rows, self.generation + has_lost_rows, is_left=is_left)
+        generation = self.generation + has_lost_rows
+        return Mark(origin, self.identity, self.has_rows, generation, is_left=is_left, is_made=is_made)
 
     def update(self, mark: Mark) -> bool:
         """Make a mark describe the table as it is. Returns whether that has changed the mark."""

@@ -124,8 +124,20 @@ class ShapeAlignment:
             mark.is_left = False
             self._watch.store(name, mark)
             self._target.commit()
-            if reading := self._read(name):
+            # A shape shows neither foreign keys and defaults, nor character sets and the members of an ENUM.
+            if mark.has_missed_ddl and self._can_create_again(name):
+                log.warning("%s is created again, because it is empty and may have missed DDL", table)
+                self._tables.discard(name, "it may have missed DDL")
+            elif reading := self._read(name):
                 self._align(name, reading)
+
+    def _can_create_again(self, name: TableName) -> bool:
+        """Whether the task has made an empty copy, and people have added nothing but indexes."""
+        mark = self._watch.note_own_parts(name)
+        if mark is None or not mark.is_made or mark.omitted or mark.dropped or not all(map(is_index, mark.own)):
+            return False
+        is_shared = self._target.has_other_writers(self._selection.target(name))
+        return not is_shared and self._can_align(name) and self._tables.can_create(name)
 
     def _can_align(self, name: TableName) -> bool:
         return not (is_denied(self._source, name) or self._source.sharing(self._selection, name))

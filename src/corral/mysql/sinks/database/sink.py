@@ -148,7 +148,7 @@ class DatabaseSink(Sink):
             self._start = Start.CHOSEN
         self._alignment.resume()
         if self.is_recovering:
-            self._tables.doubt_emptied()
+            self._tables.doubt_emptied_or_loaded()
         else:
             self._reconcile()
 
@@ -164,6 +164,9 @@ class DatabaseSink(Sink):
 
     def note_rewound(self) -> None:
         self._start = Start.CHOSEN
+
+    def note_confirmed(self) -> None:
+        self._start = Start.CONFIRMED
 
     def close(self) -> None:
         self._target.close()
@@ -297,6 +300,8 @@ class DatabaseSink(Sink):
                 self._watch.note_altered(name)
             elif not self._tables.has(name) and self.schema(name) is None:
                 self._watch.store(name, None)
+            elif self._tables.has(name) and statement.action is not Action.TRUNCATE_TABLE:
+                self._watch.note_missed_ddl(name)
         self._alignment.follow(statement, complete)
         self._watch.stamp(complete)
 
@@ -410,6 +415,10 @@ class DatabaseSink(Sink):
     @property
     def delay(self) -> str | None:
         return self._own_rows.progress if self._own_rows else None
+
+    @property
+    def warnings(self) -> list[str]:
+        return self._watch.warnings if self._empty_copies is None else self._empty_copies.warnings
 
     @property
     def conflicts(self) -> int:

@@ -19,9 +19,12 @@ from corral.mysql.sinks.database.checkpoints import read_other_marks
 from corral.mysql.sinks.database.marks import Identity, Mark, count_replacing_statements, has_rows, read_identities
 from corral.mysql.sinks.database.ownership import (
     AFTER_DIFFERENCE,
+    NEVER_STOPPING,
+    REBUILT,
     REFILLED,
     REPLACED,
     UNLESS_ON_PURPOSE,
+    WRITTEN,
     Change,
     Sighting,
     check_reloaded,
@@ -29,6 +32,7 @@ from corral.mysql.sinks.database.ownership import (
     find_possibly_loaded,
     look_at,
 )
+from corral.mysql.sinks.database.target_tables import KeyRange
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping
@@ -40,7 +44,7 @@ if TYPE_CHECKING:
 
 _OF_OTHER_DEFINITIONS: Final = (
     *(ER.NO_SUCH_TABLE, ER.BAD_FIELD_ERROR, ER.TABLEACCESS_DENIED_ERROR, ER.COLUMNACCESS_DENIED_ERROR),
-    *(ER.CANT_AGGREGATE_2COLLATIONS, 1412, 1525),
+    *(ER.BAD_DB_ERROR, ER.DBACCESS_DENIED_ERROR, ER.CANT_AGGREGATE_2COLLATIONS, 1412, 1525),
 )
 """The errors of a query for a key after DDL or a REVOKE. 1412: DDL during the transaction. 1525: a wrong date."""
 
@@ -70,6 +74,8 @@ class TableWatch:
         self._numbers = count()
         self._last_rows: dict[TableName, str] = {}
         """The condition for the row that had the highest key at the last inspection, by the table of the target."""
+        self._outdated: set[TableName] = set()
+        """The tables of the target whose marks have kept an older lowest key, because of a doubt."""
         self._statements = 0
         """What :func:`count_replacing_statements` gave before the last :meth:`look`."""
         self._inspected_at: dict[TableName, int] = {}
@@ -79,6 +85,12 @@ class TableWatch:
     def is_active(self) -> bool:
         """Whether tables get marks."""
         return not self._is_two_way and self._target.keeps_marks
+
+    @property
+    def warnings(self) -> list[str]:
+        """The differences that have not stopped the task, each with its remedy."""
+        marks = (mark for _, mark in self._marks.items() if mark.warning and not mark.is_left)
+        return [f"{mark.warning}: {UNLESS_ON_PURPOSE}" for mark in marks]
 
     def mark(self, name: TableName) -> Mark | None:
         """The mark of a table's copy, unless the task has left that copy."""
@@ -117,6 +129,8 @@ class TableWatch:
             is_filled = bool(others) and has_rows(self._target.query, table)
             seen = Sighting(identities.get(table, Identity()), is_filled, others)
         mark = seen.new_mark(name, is_made=is_made)
+        mark.is_made |= earlier is not None and earlier.is_made
+        self._last_rows.pop(table, None)
         mark.made, mark.own = made, {part: text for part, text in theirs.items() if part not in made}
         mark.omitted = [part for part, text in ours.items() if theirs.get(part) != text]
         self.store(name, mark)
@@ -136,6 +150,39 @@ class TableWatch:
             mark.has_rows = has_rows(self._target.query, self._selection.target(name))
             self.store(name, mark)
 
+    def note_complete(self, name: TableName) -> None:
+        """Note that the snapshot has ended. Until an inspection, no row is known to be missing on purpose."""
+        if mark := self.mark(name):
+            first_row = self._read_key_range(name).first_row
+            self._marks.set_first_row(self._selection.target(name), "" if mark.doubt else first_row, "TRUE")
+
+    def _note_key_range(self, name: TableName, mark: Mark) -> None:
+        """Remember the lowest and the highest key of an inspected copy. Later they tell a reload from a rebuild."""
+        table, found = self._selection.target(name), self._read_key_range(name)
+        if mark.doubt:
+            # The comparison needs the lowest key from before the doubt.
+            self._outdated.add(table)
+        else:
+            self._outdated.discard(table)
+            self._marks.set_first_row(table, found.first_row, found.later_rows)
+
+    def _read_key_range(self, name: TableName) -> KeyRange:
+        """Remember the last row of a copy. Returns the conditions with the column names of the source."""
+        table = self._selection.target(name)
+        self._target.flush()
+        try:
+            found = self._target.tables.find_key_range(table)
+        except pymysql.MySQLError as error:
+            if error.args[0] not in _OF_OTHER_DEFINITIONS:
+                raise
+            found = KeyRange()
+        self._last_rows[table] = found.last_row
+        return KeyRange(*(self._with_source_names(name, each) for each in found))
+
+    def _with_source_names(self, name: TableName, condition: str) -> str:
+        old_names = {new.lower(): old for old, new in self._selection.column_names(name).items()}
+        return with_other_names(condition, old_names)
+
     def add_ids(self) -> None:
         """Complete the identities after a snapshot. Reading the ids for each of many tables would be slow."""
         marks = {table: mark for table, mark in self._marks.items() if not mark.identity.table_id and not mark.is_left}
@@ -154,17 +201,24 @@ class TableWatch:
             assert mark is not None
             if (change := sighting.change_since(mark)) is not Change.NONE:
                 changes[name] = change
+            is_rebuilt = change is Change.REPLACED and self._is_rebuilt(table, mark, sighting)
+            # Without a first row, the task has deleted rows itself, and the last one may be among them.
+            is_watched = change is Change.NONE and self.stops and bool(mark.first_row) and not mark.differs
+            has_lost_row = (is_watched or change is Change.REPLACED) and self._has_lost_last_row(name)
             if sighting.update(mark):
                 self.store(name, mark)
             if change is Change.REFILLED:
                 self.doubt(name, REFILLED)
             elif change is Change.REPLACED:
-                is_loaded = table in loaded and not self._is_altered_by_person(name, mark)
-                self.doubt(name, REPLACED, is_suspect=is_loaded or self._has_lost_last_row(name))
+                is_suspect = has_lost_row or (table in loaded and not self._is_altered_by_person(name, mark))
+                self.doubt(name, REBUILT if is_rebuilt and not is_suspect else REPLACED, is_suspect=is_suspect)
+            elif has_lost_row:
+                self.doubt(name, WRITTEN, is_suspect=False)
             elif mark.doubt and name not in self.doubts:
                 self.doubts[name] = next(self._numbers)
-            if table in self._marks.written or name in changes or table not in self._last_rows:
-                self._last_rows[table] = self._find_last_row(table)
+            has_changed = table in self._marks.written or name in changes or has_lost_row
+            if has_changed or table in self._outdated or table not in self._last_rows:
+                self._note_key_range(name, mark)
             self._inspected_at[table] = self._statements
             self._marks.forget_writes(table)
         return changes
@@ -180,29 +234,27 @@ class TableWatch:
         unexplained = [table for table in possible if self._inspected_at.get(table) != statements]
         return {*find_loaded(run, idle, seen, committed_s), *unexplained}
 
+    def _is_rebuilt(self, table: TableName, mark: Mark, sighting: Sighting) -> bool:
+        """Whether the server has run no statement since the last inspection that could have replaced a table."""
+        before, now = mark.identity, sighting.identity
+        is_same_server = (before.server, before.host) == (now.server, now.host)
+        return is_same_server and self._inspected_at.get(table) == count_replacing_statements(self._target.query)
+
     def _is_altered_by_person(self, name: TableName, mark: Mark) -> bool:
         """Whether a table has a column or an index that no dump of either side has. ALTER TABLE may copy the rows."""
         known = {*mark.made.items(), *mark.own.items()}
         known.update(read_source_shape(self._source.query, self._selection, name).items())
         return mark.has_key and not read_target_shape(self._target.query, self._selection, name).items() <= known
 
-    def _find_last_row(self, table: TableName) -> str:
-        try:
-            return self._target.tables.find_last_row(table)
-        except pymysql.MySQLError as error:
-            if error.args[0] not in _OF_OTHER_DEFINITIONS:
-                raise
-            return ""
-
     def _has_lost_last_row(self, name: TableName) -> bool:
         """Whether a copy has lost a row that the source has. Pruning keeps the highest key; an old dump lacks it."""
         table = self._selection.target(name)
         condition = self._last_rows.get(table)
-        old_names = {new.lower(): old for old, new in self._selection.column_names(name).items()}
         try:
             if not condition or has_rows(self._target.query, table, condition):
                 return False
-            return has_rows(self._source.query, name, with_other_names(condition, old_names))
+            condition = self._selection.restricted(name, self._with_source_names(name, condition))
+            return has_rows(self._source.query, name, condition)
         except pymysql.MySQLError as error:
             if error.args[0] not in _OF_OTHER_DEFINITIONS:
                 raise
@@ -214,6 +266,14 @@ class TableWatch:
             marks, committed_s = dict(self._marks.items()), self._target.committed_s
             raise_for_errors(check_reloaded(self._target.query, self._selection, names, marks, seen, committed_s))
 
+    def doubt_loaded(self, names: Collection[TableName], seen: Mapping[TableName, Sighting]) -> None:
+        """Doubt the tables that were replaced and have got rows since the checkpoint. Their identities stay stored."""
+        marks = {self._selection.target(name): mark for name in names if (mark := self.mark(name))}
+        loaded = find_loaded(self._target.query, marks, seen, self._target.committed_s)
+        for name in names:
+            if self._selection.target(name) in loaded:
+                self.doubt(name, REPLACED)
+
     def leave(self, origins: Mapping[TableName, TableName]) -> None:
         """Note that the settings no longer lead to these tables of the target, each of which has its origin."""
         target = self._target
@@ -222,6 +282,7 @@ class TableWatch:
             mark, old = seen[table].new_mark(name, is_left=True) if table in seen else None, self._marks.get(table)
             if mark is not None and old is not None:
                 mark.made, mark.own, mark.omitted, mark.dropped = old.made, old.own, old.omitted, old.dropped
+                mark.is_made, mark.has_missed_ddl = old.is_made, True
             self._marks.put(table, mark)
 
     def note_differing(self, name: TableName) -> None:
@@ -236,16 +297,17 @@ class TableWatch:
         """Have a table compared with the source. See :attr:`Mark.is_suspect`."""
         if mark := self.mark(name):
             log.info("%s will be compared with the source, because %s", name, reason)
-            if not mark.doubt or is_suspect > mark.is_suspect or reason == REFILLED:
+            is_stronger = is_suspect > mark.is_suspect or (reason in NEVER_STOPPING) < (mark.doubt in NEVER_STOPPING)
+            if not mark.doubt or is_stronger or reason == REFILLED:
                 mark.doubt, mark.is_suspect = reason, is_suspect
             self.doubts[name] = next(self._numbers)
             self.store(name, mark)
 
-    def trust(self, name: TableName) -> None:
-        """End the doubt about a table."""
+    def trust(self, name: TableName, warning: str = "") -> None:
+        """End the doubt about a table. See :attr:`Mark.warning`."""
         self.doubts.pop(name, None)
         if mark := self.mark(name):
-            self.store(name, replace(mark, doubt="", is_suspect=False, difference=""))
+            self.store(name, replace(mark, doubt="", is_suspect=False, difference="", warning=warning))
 
     def accept(self, name: TableName, *, is_on_purpose: bool) -> None:
         """A person vouches for a table by a rewind. ``is_on_purpose``: for its known difference, too."""
@@ -254,22 +316,23 @@ class TableWatch:
             # The task may have applied old changes to newer rows before it has stopped.
             self.doubts[name] = next(self._numbers)
             return
-        if mark is not None and mark.difference and is_on_purpose:
+        if mark is not None and (mark.difference or mark.warning) and is_on_purpose:
             self.note_differing(name)
-        self.trust(name)
+        self.trust(name, "" if mark is None or is_on_purpose else mark.warning)
 
     def judge(self, name: TableName, found: Difference) -> None:
         """Take the result of a comparison, and commit it. Raises ReplicationError unless it may be on purpose."""
         mark, difference = self.mark(name), found.text
-        if mark is not None and found.is_evidence and not mark.differs:
+        if mark is not None and found.is_evidence and not mark.differs and mark.doubt not in NEVER_STOPPING:
             mark.is_suspect = True
-        if mark is None or not (difference and self.stops and mark.is_suspect):
+        if mark is None or found.is_older or not (difference and self.stops and mark.is_suspect):
+            problem = ""
             if mark is not None and difference:
                 problem = describe_difference(self._selection.target(name), replace(mark, difference=difference))
                 log.warning("%s: %s", problem, UNLESS_ON_PURPOSE)
             elif mark is not None:
                 log.info("%s has the rows of the source%s", name, ", apart from intended differences" * mark.differs)
-            self.trust(name)
+            self.trust(name, problem)
             self._target.commit()
             return
         mark.difference = difference
@@ -305,9 +368,18 @@ class TableWatch:
         mark.omitted = [part for part in mark.omitted if part not in mark.made]
         mark.dropped = [part for part in mark.dropped if part not in shape]
         mark.is_altered = True
+        # The keys may have other columns or values now.
+        mark.first_row = mark.later_rows = ""
+        self._last_rows.pop(self._selection.target(name), None)
         self.store(name, mark)
         if mark.doubt:
             self.doubts[name] = next(self._numbers)
+
+    def note_missed_ddl(self, name: TableName) -> None:
+        """Note that DDL has not reached a table, because it waits for its snapshot."""
+        if mark := self.mark(name):
+            mark.has_missed_ddl = True
+            self.store(name, mark)
 
     def move(self, moves: Mapping[TableName, TableName]) -> None:
         """Note that the task has renamed tables."""

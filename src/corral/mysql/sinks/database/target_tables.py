@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from corral.mysql.errors import ReplicationError
 from corral.mysql.findings import raise_for_errors
@@ -39,6 +39,15 @@ _TRIGGERS_S: Final = 5.0
 """How often the triggers of a table that changes are read."""
 
 log = logging.getLogger("corral.replicator")
+
+
+class KeyRange(NamedTuple):
+    """Conditions for rows of a table. They are empty if it has no rows or no key."""
+
+    first_row: str = ""
+    later_rows: str = ""
+    """For the first key and all higher ones."""
+    last_row: str = ""
 
 
 class TargetTables:
@@ -137,15 +146,19 @@ class TargetTables:
             self._readers[schema] = TableReader(self._connection, schema, self._own_collations)
         return self._readers[schema]
 
-    def find_last_row(self, name: TableName) -> str:
-        """The condition for the row with the highest key; empty if the table has no rows or no key."""
+    def find_key_range(self, name: TableName) -> KeyRange:
+        """Read the lowest and the highest key of a table."""
         # A person may still change the table before the task writes to it, so the schema is not cached.
         schema = self._schemas.get(name) or read_schema(self._connection, name)
         if schema is None or not schema.key:
-            return ""
+            return KeyRange()
         reader = self.reader(schema.with_columns(schema.key, len(schema.key)))
-        rows = reader.read_where(f"TRUE ORDER BY {', '.join(f'{quoted(each)} DESC' for each in schema.key)} LIMIT 1")
-        return reader.is_row(rows[0]) if rows else ""
+        orders = (", ".join(f"{quoted(each)} {order}" for each in schema.key) for order in ("ASC", "DESC"))
+        first, last = (reader.read_where(f"TRUE ORDER BY {order} LIMIT 1") for order in orders)
+        if not (first and last):
+            return KeyRange()
+        first_row = reader.is_row(first[0])
+        return KeyRange(first_row, f"({first_row}) OR {reader.rest_after(first[0])}", reader.is_row(last[0]))
 
     def read_named(self, schema: TableSchema, condition: str) -> list[dict[str, Any]]:
         """The rows of a table that fulfil a condition. Nobody else can change them until the commit."""

@@ -28,7 +28,15 @@ MOVE = Scenario()
 CALM = Scenario(faults=False, rounds=3)
 DELETION = Scenario(rounds=0, deletions=2)
 BACKUP = Scenario(is_backup=True, rounds=4)
-OPERATOR = Scenario(faults=False, steps=30)
+
+
+def script(*steps):
+    """Few random orders lead to a certain mistake, so a search among them would take long, and could fail."""
+    return Scenario(faults=False, steps=len(steps), script=steps)
+
+
+EARLY_PRODUCERS = script("run_once", "write", "write", "move_producers", "write")
+USED_TARGET = script(*["create_at_target"] * 3, *["run_once"] * 2, *["consume"] * 4, *["cut_over"] * 3)
 
 
 def slow(*values):
@@ -212,14 +220,14 @@ def a_move_appends_to_any_registry(patch):
         slow(restore_replaces_timestamps, replace(BACKUP, topics=(STAMPED,)), "Faithful"),
         slow(backup_hides_deleted_offsets, replace(BACKUP, topics=(TRIMMED,)), "Accounted"),
         slow(backups_overwrite_each_other, replace(BACKUP, overlaps=True), ""),
-        slow(late_copies_win, OPERATOR, "Newest"),
-        slow(verify_overlooks_missing_records, OPERATOR, "Verified"),
-        soak(late_copies_are_not_named, OPERATOR, "Order"),
-        soak(cutover_passes_records_before_the_first_copy, OPERATOR, "Group"),
-        soak(cutover_sets_a_group_back_silently, OPERATOR, "Group"),
-        soak(a_move_ignores_schemas, OPERATOR, "Readable"),
-        soak(a_restore_ignores_schemas, OPERATOR, "Readable"),
-        soak(a_move_appends_to_any_registry, OPERATOR, "Registry"),
+        slow(late_copies_win, EARLY_PRODUCERS, "Newest"),
+        slow(verify_overlooks_missing_records, script("run_once", "write", "verify"), "Verified"),
+        soak(late_copies_are_not_named, EARLY_PRODUCERS, "Order"),
+        soak(cutover_passes_records_before_the_first_copy, USED_TARGET, "Group"),
+        soak(cutover_sets_a_group_back_silently, USED_TARGET, "Group"),
+        soak(a_move_ignores_schemas, script("change_schema", "write", "run_once"), "Readable"),
+        soak(a_restore_ignores_schemas, script("back_up", "restore"), "Readable"),
+        soak(a_move_appends_to_any_registry, script(*["change_schema"] * 4, *["run_once"] * 3), "Registry"),
     ],
 )
 def test_a_planted_bug_is_found(monkeypatch, bug, scenario, invariant):

@@ -47,6 +47,8 @@ class Scenario:
     """How many short moves follow the main one. In each, the source deletes a topic for good."""
     steps: int = 0
     """Unless it is 0, an operator takes this many random steps in place of all that."""
+    script: tuple[str, ...] = ()
+    """Names of the steps that the operator takes instead of random ones. Their options stay random."""
 
 
 class Warnings(logging.Handler):

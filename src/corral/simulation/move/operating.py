@@ -112,7 +112,9 @@ class Operator(Story):
             self._verify: 2,
         }
         await self._open_shop()
-        for step in self.rng.choices(list(steps), list(steps.values()), k=self.scenario.steps):
+        named = {step.__name__.lstrip("_"): step for step in steps}
+        scripted = [named[name] for name in self.scenario.script]
+        for step in scripted or self.rng.choices(list(steps), list(steps.values()), k=self.scenario.steps):
             await step()
         await self._finish()
 

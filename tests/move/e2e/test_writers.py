@@ -9,11 +9,13 @@ import pytest
 
 from corral.kafka.admin.group_offsets import fetch_group_offsets
 from corral.kafka.admin.groups import Group, GroupDescription, GroupType, Member
+from corral.kafka.copying.batches import Copied
 from corral.move import cutover
-from corral.move.copy import other_writers
+from corral.move.copy import key_filter, other_writers
 from corral.move.copy.time_rules import TimeRules
 from corral.move.copy.writing import Writer
 from corral.move.sharing import Shared
+from corral.system.native import NATIVE
 from corral.testing import Broker, Server
 from tests.support.cli.recommendations import follow
 from tests.support.kafka.random_cluster import MONTH_AGO_MS, call, command, create_group, delete_records
@@ -154,6 +156,52 @@ def test_a_clock_that_is_behind_does_not_let_a_late_copy_win(brokers, move, tran
     move("verify")
     write(source, "a5")
     move("verify", status=1)
+
+
+def test_a_clock_that_is_behind_is_noticed_after_records_that_were_copied_back(brokers, move):
+    source, target = brokers
+    source.create_topic("t", **COMPACTED)
+    write(source, "a3")
+    move("run", "--once")
+    write(target, "x1")
+    move("run", "--once", back=True)
+    write(source, "a4")
+    write(target, "a2")
+    assert "would replace a newer record" in move("run", "--once", status=1)
+
+
+def test_a_clock_that_is_behind_is_noticed_after_an_earlier_look(brokers, move, monkeypatch):
+    source, target = brokers
+    source.create_topic("t", **COMPACTED)
+    write(source, "a3")
+    move("run", "--once")
+    write(source, "a4")
+    write(target, "x1")
+    send = Writer.write
+
+    async def write_second(writer, batches):
+        monkeypatch.setattr(Writer, "write", send)
+        await asyncio.to_thread(write, target, "a2")
+        await send(writer, batches)
+
+    monkeypatch.setattr(Writer, "write", write_second)
+    assert "would replace a newer record" in move("run", "--once", status=1)
+    assert table(target) == "a2 x1"
+
+
+@pytest.mark.parametrize("keys_max", [1, 100])
+def test_only_batches_with_a_key_of_another_writer_are_decoded(brokers, move, monkeypatch, keys_max):
+    source, target = brokers
+    for broker, words in ((source, "a1 b1"), (target, "x2 y2")):
+        broker.create_topic("t", **COMPACTED)
+        write(broker, words)
+    decoded, records = [], Copied.records
+    monkeypatch.setattr(key_filter, "_KEYS_MAX", keys_max)
+    monkeypatch.setattr(Copied, "records", lambda batch: decoded.append(batch) or records(batch))
+    move("run", "--once")
+    assert bool(decoded) == (keys_max == 1 or NATIVE is None)
+    write(source, "c1 y1")
+    assert "would replace a newer record" in move("run", "--once", status=1)
 
 
 def test_the_copies_of_another_move_may_be_older_than_those_before_them(brokers, move):

@@ -19,7 +19,7 @@ import math
 from contextlib import aclosing
 from dataclasses import dataclass, field, replace
 from itertools import takewhile
-from typing import TYPE_CHECKING, Final, Self, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple, Self, TypeAlias
 
 from corral.kafka.client.errors import ClientError, UnavailableError
 from corral.kafka.client.reading import fetch
@@ -31,6 +31,7 @@ from corral.kafka.protocol.partitions import LATEST
 from corral.kafka.records.batch import BatchHeader
 from corral.move.checkpoints.ranges import OffsetMap
 from corral.move.checkpoints.topic import write_state
+from corral.move.copy.key_filter import KeyFilter
 from corral.move.copy.key_index import KeyIndex, Version
 from corral.move.late_copies import Late, LateCopies, Outcome
 from corral.move.opposite import read_opposite
@@ -60,6 +61,15 @@ _Conflicts: TypeAlias = "list[tuple[Record, Version]]"
 log = logging.getLogger("corral.move")
 
 
+class _Gap(NamedTuple):
+    """Offsets of the target that may have records of other writers."""
+
+    start: int
+    stop: int
+    copies_end: int
+    """The offset after the last copy before them; 0 if there is none."""
+
+
 @dataclass(slots=True)
 class _Watch:
     """What is known about the other writers of one partition of the target."""
@@ -69,10 +79,12 @@ class _Watch:
     """What earlier copiers have written."""
     end: int = 0
     """All offsets below this one have a copy, were read, or are among the gaps."""
+    copies_end: int = 0
+    """The offset after the last copy."""
     has_marker: bool = False
     """Whether the marker of the last transaction takes one offset from the end on."""
-    gaps: list[range] = field(default_factory=list)
-    """Offsets that may have records of other writers, and were not read."""
+    gaps: list[_Gap] = field(default_factory=list)
+    """Those that were not read."""
     searched_ms: float = math.inf
     """The gaps have no record with this timestamp or a later one."""
     newest: Version | None = None
@@ -84,19 +96,21 @@ class _Watch:
     """The source's high watermark."""
     indexed_until: int = 0
     """The key index has the source's records below this offset, as far as they were not copied."""
+    filtered: tuple[Sequence[Copied], list[Copied]] | None = None
+    """Batches that wait for their screening, and those of them that may have a key of another writer."""
 
     def reach(self, offset: int) -> None:
         """Take the offsets from the end to this one for a gap."""
         if offset > self.end + self.has_marker:
-            self.add_gap(range(self.end, offset))
+            self.add_gap(_Gap(self.end, offset, self.copies_end))
             self.end, self.has_marker = offset, False
 
-    def add_gap(self, gap: range) -> None:
-        if gap:
+    def add_gap(self, gap: _Gap) -> None:
+        if gap.start < gap.stop:
             self.gaps.append(gap)
             self.searched_ms = math.inf
         if len(self.gaps) > _GAPS_MAX:
-            self.gaps[:2] = [range(self.gaps[0].start, self.gaps[1].stop)]
+            self.gaps[:2] = [self.gaps[0]._replace(stop=self.gaps[1].stop)]
 
     def may_have_newer(self, timestamp: int) -> bool:
         is_unsearched = bool(self.gaps) and timestamp < self.searched_ms
@@ -117,6 +131,8 @@ class OtherWriters:
         self._options = options
         self._watches: dict[TopicPartition, _Watch] = {}
         self._index = KeyIndex()
+        self._filter = KeyFilter()
+        """The keys of other writers that the index has."""
         self._moves: dict[int, str | None] = {}
         """The move of each transactional producer that was met at the target; None for an application."""
         self._state_position = 0
@@ -135,9 +151,9 @@ class OtherWriters:
         for partition, end in (await self._target.offsets(copies, LATEST)).items():
             known = copies[partition]
             # Copies that keep their offsets have no marker.
-            watch = _Watch(partition, known, known.target_end, has_marker=known.target_end != known.source_end)
+            watch = _Watch(partition, known, known.target_end, known.target_end, known.target_end != known.source_end)
             for start, stop in ((0, known.target_start), *known.gaps):
-                watch.add_gap(range(start, stop))
+                watch.add_gap(_Gap(start, stop, start))
             watch.reach(end)
             self._watches[partition] = watch
 
@@ -158,8 +174,20 @@ class OtherWriters:
 
     def takes_long(self, chunks: Sequence[Chunk[Copied]]) -> bool:
         """Whether :meth:`screen` may read so much that an open transaction would time out."""
-        compared = (chunk for chunk in chunks if self._compares_keys(chunk.partition))
-        return any(self._oldest_ms(self._watches[chunk.partition], chunk.batches) is not None for chunk in compared)
+        for chunk in chunks:
+            if self._compares_keys(chunk.partition):
+                watch = self._watches[chunk.partition]
+                watch.filtered = chunk.batches, self._with_others_keys(watch, chunk.batches)
+                if self._oldest_ms(watch, chunk.batches if watch.gaps else watch.filtered[1]) is not None:
+                    return True
+        return False
+
+    def _with_others_keys(self, watch: _Watch, batches: Sequence[Copied]) -> list[Copied]:
+        """The batches that may have a key of another writer whose records were read."""
+        filtered, watch.filtered = watch.filtered, None
+        if filtered is not None and filtered[0] is batches:
+            return filtered[1]
+        return [] if watch.newest is None else [batch for batch in batches if self._filter.may_match(batch.data)]
 
     async def screen(self, chunks: Sequence[Chunk[Copied]]) -> list[Chunk[Copied]]:
         """The chunks as they may be written. Raises PartitionError for a late copy that must not be."""
@@ -204,7 +232,8 @@ class OtherWriters:
             for each in ranges:
                 has_gaps |= each.target > watch.end + watch.has_marker
                 watch.reach(each.target)
-                watch.end, watch.has_marker = each.target + each.length, False
+                watch.end = watch.copies_end = each.target + each.length
+                watch.has_marker = False
             sent, watch.sent, watch.has_marker = watch.sent, [], True
             if has_gaps:
                 await self._confirm(watch, sent, ranges)
@@ -224,18 +253,18 @@ class OtherWriters:
 
         Where keys are not compared, it only names the partition.
         """
-        oldest_ms = self._oldest_ms(watch, batches)
         if not self._compares_keys(watch.partition):
-            if oldest_ms is not None:
+            if (oldest_ms := self._oldest_ms(watch, batches)) is not None:
                 await self._check_order(watch, batches[0].sources[0][0], oldest_ms)
             return [], []
-        is_unnamed = bool(batches) and watch.newest is not None and Outcome.REPLACED not in watch.named
-        if oldest_ms is None and not is_unnamed:
+        if not batches:
             return [], []
         first = batches[0].sources[0][0]
-        if oldest_ms is not None:
+        if watch.gaps and (oldest_ms := self._oldest_ms(watch, batches)) is not None:
+            watch.filtered = None
             await self._index_gaps(watch, first, oldest_ms)
-        if watch.newest is None:
+        batches = self._with_others_keys(watch, batches)
+        if not batches or (Outcome.REPLACED in watch.named and self._oldest_ms(watch, batches) is None):
             return [], []
         late: _Conflicts = []
         replacing: _Conflicts = []
@@ -256,6 +285,7 @@ class OtherWriters:
                 async with aclosing(self._read_others(watch, gap, checks_times=True)) as found:
                     async for others in found:
                         self._index.add(f"target {watch.partition}", others, by_time=True)
+                        self._filter.add(others)
         except ClientError as error:
             end = watch.gaps[-1].stop
             if error.is_retriable or 0 <= await self._target.offset(watch.partition, max(oldest_ms, 0)) < end:
@@ -310,34 +340,35 @@ class OtherWriters:
         if watch.gaps and self._opposite_until is None:
             await self._read_opposite()
         seen = self._seen_until(watch, first)
-        watch.gaps = [rest for gap in watch.gaps if (rest := range(max(gap.start, seen), gap.stop))]
+        watch.gaps = [gap._replace(start=max(gap.start, seen)) for gap in watch.gaps if seen < gap.stop]
 
     async def _read_gaps(self, watch: _Watch, first: int, oldest_ms: int) -> AsyncGenerator[list[Record]]:
         """Read what may be newer than copies from an offset of the source on, and shrink the gaps by that."""
         if not watch.gaps or oldest_ms >= watch.searched_ms:
             return
         start = 0
-        if sum(map(len, watch.gaps)) > _FEW_OFFSETS:
+        if sum(gap.stop - gap.start for gap in watch.gaps) > _FEW_OFFSETS:
             await self._drop_seen(watch, first)
             if watch.gaps and oldest_ms > 0:
                 found = await self._target.offset(watch.partition, oldest_ms)
                 start = watch.end if found < 0 else found
         for gap in watch.gaps:
-            async with aclosing(self._read_others(watch, range(max(gap.start, start), gap.stop))) as batches:
+            async with aclosing(self._read_others(watch, gap._replace(start=max(gap.start, start)))) as batches:
                 async for records in batches:
                     yield records
-        watch.gaps = [rest for gap in watch.gaps if (rest := range(gap.start, min(gap.stop, start)))]
+        watch.gaps = [gap._replace(stop=min(gap.stop, start)) for gap in watch.gaps if gap.start < start]
         watch.searched_ms = oldest_ms
 
     async def _read_others(
-        self, watch: _Watch, offsets: range, *, checks_times: bool = False
+        self, watch: _Watch, gap: _Gap, *, checks_times: bool = False
     ) -> AsyncGenerator[list[Record]]:
         """The records of other writers. Those behind an open transaction count, because they may commit.
 
         ``checks_times`` replaces the timestamps that contradict the copy before them.
         """
-        copied_ms = -1
-        async with aclosing(self._read_batches(watch, offsets, 1 if checks_times else 0)) as chunks:
+        offsets, follows_copy = range(gap.start, gap.stop), gap.start == gap.copies_end
+        copied_ms = await self._read_copied_ms(watch, gap.copies_end) if checks_times and not follows_copy else -1
+        async with aclosing(self._read_batches(watch, offsets, int(checks_times and follows_copy))) as chunks:
             async for batches in chunks:
                 others: list[Record] = []
                 for header, records in batches:
@@ -354,6 +385,15 @@ class OtherWriters:
                     if watch.newest is None or newest.timestamp >= watch.newest.timestamp:
                         watch.newest = Version.of(newest)
                     yield others
+
+    async def _read_copied_ms(self, watch: _Watch, end: int) -> int:
+        """The timestamp of the copy before an offset; -1 if there is none, or the target has removed it."""
+        copied_ms = -1
+        async with aclosing(self._read_batches(watch, range(max(end - 1, 0), end), 0)) as chunks:
+            async for batches in chunks:
+                for _, records in batches:
+                    copied_ms = next((record.timestamp for record in records if record.offset == end - 1), copied_ms)
+        return copied_ms
 
     async def _read_batches(self, watch: _Watch, offsets: range, before: int) -> AsyncGenerator[Sequence[_Batch]]:
         """The target's batches at these offsets and at some before them, except aborted ones and markers."""

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from corral.schemas.framing import Headers, SchemaId
+    from corral.system.disk.filesystem import Data
 
 _FRAME_BYTES: Final = (5, 17)
 """By the first byte: with an id, and with a GUID."""
@@ -53,12 +54,17 @@ def read_mentions(batch: bytes | bytearray) -> Iterator[tuple[bytes, bytes]]:
         yield from mentions_in_record(record.key, record.value, record.headers)
 
 
+def unpack_records(batch: bytes | bytearray, header: BatchHeader) -> Data:
+    """The uncompressed records of a batch. Raises ProtocolError."""
+    data = memoryview(batch)[HEADER_BYTES:]
+    blocks = decompress_lz4_blocks(data) if header.codec == Codec.LZ4 else None
+    return blocks or decompress_view(header.codec, data, Budget())
+
+
 def mentions_in_batch(batch: bytes | bytearray) -> set[bytes]:
     """The different mentions in a batch. Raises ProtocolError."""
     if NATIVE is not None:
-        header, data = BatchHeader.at(batch), memoryview(batch)[HEADER_BYTES:]
-        blocks = decompress_lz4_blocks(data) if header.codec == Codec.LZ4 else None
-        plain = blocks or decompress_view(header.codec, data, Budget())
-        if (found := NATIVE.schema_mentions(plain, header.record_count)) is not None:
+        header = BatchHeader.at(batch)
+        if (found := NATIVE.schema_mentions(unpack_records(batch, header), header.record_count)) is not None:
             return found
     return {mention for mention, _ in read_mentions(batch)}

@@ -42,7 +42,8 @@ class SchemaGuard:
         self._source = source
         self._target = target
         self._options = options
-        self._ours, self._theirs = SchemasTopic(source, options.topic), SchemasTopic(target, options.topic)
+        self._ours = SchemasTopic(source, options.topic)
+        self._theirs = SchemasTopic(target, options.topic, registers=options.registers)
         self._check = SchemaCheck(
             RemoteSchemas(options.source_url) if options.source_url else self._ours.schemas,
             RemoteSchemas(options.target_url) if options.target_url else self._theirs.schemas,
@@ -63,6 +64,12 @@ class SchemaGuard:
             name = self._options.topic
             reason = await self._find_collision() or await self._find_replaced() if name in topics else None
             return {name: f"{name} {reason}"} if reason else {}
+
+    async def repair(self) -> None:
+        """Undo the registrations that have collided with those of the target's registry."""
+        async with self._lock:
+            if await self._theirs.repair():
+                self._check.forget()
 
     def expect(self, copied: Container[str]) -> None:
         """Take note of the topics that are copied now. With the registry's, all ids arrive."""

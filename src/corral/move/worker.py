@@ -150,6 +150,7 @@ class Worker:
         """Prepare the target for what the source has now. Raises CopyError, ClientError."""
         fetched_ends = {partition: offsets.stop for partition, offsets in self.counts.left.items()}
         observed = await observe(self._source, self._target, self.state, fetched_ends, self._schemas)
+        await self._schemas.repair()
         await self._performer.perform(decide(observed, self.state))
 
     async def _drop_deleted(self, *, at_source: bool) -> None:

@@ -6,10 +6,12 @@ import asyncio
 import json
 import time
 import uuid
+from functools import partial
 
 import pytest
 
 from corral.kafka.copying.client import run_with
+from corral.kafka.copying.errors import CopyError
 from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.records.batch import Record, build_batch
 from corral.kafka.records.compression import Codec
@@ -199,9 +201,16 @@ def test_an_id_that_the_sources_registry_lacks_is_a_warning(brokers, copy, move,
     source, target = brokers
     register(source, 1, ORDER)
     register(target, 1, theirs)
-    write(source, (None, framed(5)))
+    write(source, (None, framed(5, PAYLOAD * 2)))
     for output in (copy(), move("verify"), move("plan")):
         assert "it seems that the values of orders use the schema id 5" in output
+
+
+def test_numbers_of_eight_bytes_are_not_taken_for_unknown_ids(brokers, copy, move):
+    for broker in brokers:
+        register(broker, 1, ORDER)
+    write(brokers[0], *((None, number.to_bytes(8)) for number in (5 << 24, 1_798_598_957_000)))
+    assert "schema id" not in copy() + move("verify") + move("plan")
 
 
 def test_custom_options_do_not_make_another_schema(brokers, move):
@@ -233,6 +242,39 @@ def test_a_schema_that_a_registry_adds_at_the_same_moment_stays(brokers, move, m
     last = {record.key: record.value for record in target.records("_schemas")}
     assert [json.loads(value)["schema"] for value in last.values() if value] == [avro("First"), REFUND]
     assert not copied(target)
+
+
+@pytest.mark.parametrize("is_first", [False, True], ids=["after", "before"])
+@pytest.mark.parametrize(("schema_id", "subject"), [(2, "other"), (7, "common")], ids=["id", "reference"])
+def test_the_next_command_repairs_what_a_killed_one_has_registered(
+    brokers, copy, monkeypatch, schema_id, subject, is_first
+):
+    source, target = brokers
+    wrapper = json.dumps({"type": "record", "name": "W", "fields": [{"name": "order", "type": "Order"}]})
+    register(source, 2, ORDER, "common")
+    register(source, 3, wrapper, references=[{"name": "Order", "subject": "common", "version": 1}])
+    register(target, 1, avro("First"), "first")
+    write(source, (None, framed(3)))
+    write_ours = SchemasTopic._write
+
+    async def write_both(*arguments):
+        monkeypatch.setattr(SchemasTopic, "_write", write_ours)
+        for is_theirs in (is_first, not is_first):
+            theirs = partial(asyncio.to_thread, register, target, schema_id, REFUND, subject)
+            await (theirs() if is_theirs else write_ours(*arguments))
+        raise CopyError("killed")
+
+    monkeypatch.setattr(SchemasTopic, "_write", write_both)
+    assert "killed" in copy("--register-schemas", status=1)
+    assert len(registry_of(target)) > 2
+    # Only a taken id leaves room for the reference.
+    copy("--register-schemas", status=int(subject == "common"))
+    served = registry_of(target)
+    assert served.pop((subject, 1)) == (schema_id, REFUND)
+    if subject == "common":
+        assert (served, copied(target)) == ({("first", 1): (1, avro("First"))}, [])
+    else:
+        assert (served["common", 1], served["orders-value", 1]) == ((4, ORDER), (3, wrapper))
 
 
 @pytest.mark.parametrize("topic", ["orders", "*"])

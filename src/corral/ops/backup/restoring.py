@@ -28,6 +28,7 @@ from corral.ops.backup.records import Contents, inspect_topic
 from corral.ops.backup.schemas import load_registry, load_schemas
 from corral.registry.copying.checking import Findings, RegistryOptions, SchemaCheck
 from corral.registry.copying.remote import RemoteSchemas
+from corral.registry.copying.sightings import Depth
 from corral.registry.copying.topic import SchemasTopic, judge, judge_and_register, read_collision
 
 if TYPE_CHECKING:
@@ -118,7 +119,7 @@ class TopicRestore:
         """A message for each partition that will lack records of the backup."""
         self._saved = topics
         self._registries = registries = registries or RegistryOptions()
-        self._registry = SchemasTopic(target, registries.topic)
+        self._registry = SchemasTopic(target, registries.topic, registers=registries.registers)
         self._schemas = SchemaCheck(
             load_schemas(archive, registries.topic, self._objects),
             RemoteSchemas(registries.target_url) if registries.target_url else self._registry.schemas,
@@ -216,6 +217,12 @@ class TopicRestore:
     async def compare_schemas(self) -> None:
         """Raise BackupError if the consumers at the target could not read the records."""
         await self._registry.refresh()
+        if self._registry.needs_repair:
+            self.warnings.append(
+                f"an interrupted command has left schemas in {self._registry.schemas.place} that collide with the"
+                " registry's own: they are removed first, and the schemas are compared then"
+            )
+            return
         findings = await judge(self._target, self._schemas, self._sightings)
         self._accept(findings)
         self.added_schemas = findings.added
@@ -232,6 +239,9 @@ class TopicRestore:
         """
         # The user may have taken a while to confirm.
         await self._registry.refresh()
+        await self._registry.repair()
+        if self._sightings.depth is not Depth.ALL and self._schemas.sightings().depth is Depth.ALL:
+            raise BackupError(f"{self._registry.schemas.place} has changed since the schemas were compared: try again")
         self._accept(await judge(self._target, self._schemas, self._sightings))
         self._accept(await judge_and_register(self._target, self._schemas, self._sightings, self._registry))
         new = {

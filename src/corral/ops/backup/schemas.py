@@ -28,6 +28,15 @@ if TYPE_CHECKING:
 _PLACE: Final = "the backup"
 
 
+class _Saved(Schemas):
+    """The schemas that a backup has taken from a registry in use."""
+
+    @property
+    def is_known(self) -> bool:
+        """True, even if the records use none of them."""
+        return True
+
+
 async def read_source(source: CopyClient, options: RegistryOptions) -> Schemas:
     """Call it after the records are saved, so that it has all their schemas. Raises ClientError, CopyError."""
     if options.source_url:
@@ -51,7 +60,8 @@ def save_schemas(archive: RecordingArchive, source: Schemas, sightings: Sighting
         warnings = SchemaCheck(source, source).judge(sightings).warnings
     except SchemaError as error:
         raise BackupError(f"cannot save the schemas: {error}; the same command goes on") from None
-    if schemas:
+    # An empty list tells a restore that the source's registry lacks whatever looks like an id.
+    if schemas or (source.is_known and sightings.samples):
         records = [record for schema in schemas for record in schema.records()]
         # If another attempt was faster, its schemas are as good.
         archive.create(SCHEMAS, json.dumps({"schemas": records}, indent=1).encode())
@@ -81,7 +91,7 @@ def load_registry(archive: Archive, topic: str, objects: Mapping[TopicPartition,
 
 
 def _decode(data: bytes) -> Schemas:
-    schemas = Schemas(_PLACE)
+    schemas = _Saved(_PLACE)
     try:
         for record in json.loads(data)["schemas"]:
             schemas.add(record)

@@ -107,7 +107,7 @@ class SchemaCheck:
             if (use.subject, id_of(use.mention)) in self.source.in_contexts:
                 self._warn(findings, use, "context", f"{use} of a context, and those are not compared")
             elif ours is None:
-                if _looks_framed(use, samples):
+                if self._looks_framed(use, samples):
                     self._warn(findings, use, "source", self._describe_unknown(use))
             elif (problem := self._compare(use, ours)) is None:
                 self._same.add(use)
@@ -126,6 +126,11 @@ class SchemaCheck:
             self._settled.add(use)
         self._register(findings, [(use, ours) for use, ours in missing if use.topic not in findings.errors])
         return findings
+
+    def _looks_framed(self, use: Use, samples: Collection[bytes]) -> bool:
+        """Keys of 8 bytes are usually numbers. So are such values, if a registry in use lacks their id."""
+        may_be_number = part_of(use.mention) == "key" or self.source.is_known
+        return is_in_header(use.mention) or not may_be_number or any(len(each) != _LONG_BYTES for each in samples)
 
     def _describe_unknown(self, use: Use) -> str:
         lack = "lacks it" if self.source.is_known else "has no schemas"
@@ -189,12 +194,3 @@ class SchemaCheck:
             else:
                 findings.added.append(f"schema {id_of(use.mention)} ({ours})")
         findings.added, findings.changes = list(dict.fromkeys(findings.added)), registration.changes
-
-
-def _looks_framed(use: Use, samples: Collection[bytes]) -> bool:
-    """Keys of 8 bytes are usually numbers."""
-    return (
-        is_in_header(use.mention)
-        or part_of(use.mention) == "value"
-        or any(len(each) != _LONG_BYTES for each in samples)
-    )

@@ -19,9 +19,11 @@ if TYPE_CHECKING:
 
     from corral.schemas.framing import SchemaId
 
-_MALFORMED: Final = (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError)
+COPY_MARK: Final = "corralCopy"
+"""A field of the records that a copy has registered. It lists what their references meant then. Registries skip it."""
+MALFORMED: Final = (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError)
 _SETTINGS: Final = {"CONFIG": "compatibility level", "MODE": "mode"}
-_OF_VERSION: Final = ("subject", "version", "deleted", "offset", "ts")
+_OF_VERSION: Final = ("subject", "version", "deleted", "offset", "ts", COPY_MARK)
 
 
 @dataclass(slots=True, eq=False)
@@ -99,7 +101,7 @@ class Schemas:
 
     def apply(self, key: bytes | None, value: bytes | None) -> None:
         """Take the next committed record. Registries skip one that is not valid, too."""
-        with suppress(*_MALFORMED):
+        with suppress(*MALFORMED):
             name = json.loads(key or b"")
             self._note_entries(name, None if value is None else json.loads(value))
             if name["keytype"] == "SCHEMA" and value is None:
@@ -124,11 +126,13 @@ class Schemas:
                 self.entries[name] = None
             else:
                 self.entries[name] = value["id"]
-                self.entries[f"id {value['id']} of the context {subject.split(':')[1]}"] = _decode(value).definition
+                self.entries[f"id {value['id']} of the context {subject.split(':')[1]}"] = decode_schema(
+                    value
+                ).definition
 
     def add(self, value: Mapping[str, Any]) -> Known | None:
         """Take the value of a SCHEMA record. Raises ValueError, KeyError, TypeError, AttributeError."""
-        subject, schema = value.get("subject"), _decode(value)
+        subject, schema = value.get("subject"), decode_schema(value)
         self.revision += 1
         if subject is not None and subject.startswith(CONTEXT_PREFIX):
             self.in_contexts.add((subject[1:].partition(":")[2], value["id"]))
@@ -157,7 +161,8 @@ class Schemas:
                     del self.by_name[name]
 
 
-def _decode(value: Mapping[str, Any]) -> Known:
+def decode_schema(value: Mapping[str, Any]) -> Known:
+    """The schema in the value of a SCHEMA record, without its version. Raises one of ``MALFORMED``."""
     rows = value.get("references") or ()
     references = tuple(Reference(str(row["name"]), str(row["subject"]), int(row["version"])) for row in rows)
     guid = stored_guid(value, value["schema"].encode(), references)

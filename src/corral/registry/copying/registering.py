@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from corral.registry.copying.known import Schemas
+from corral.registry.copying.known import COPY_MARK, Schemas
 from corral.registry.copying.meaning import is_same
+from corral.registry.copying.repairs import fingerprint
 from corral.registry.formats.base import NESTING_MAX
 from corral.registry.records import schema_record
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
-
     from corral.registry.copying.known import Known
     from corral.registry.records import Change
     from corral.schemas.framing import SchemaId
@@ -78,28 +77,7 @@ class Registration:
             else:
                 raise TakenError("there is no free id")
         fields["deleted"] = schema.versions.get((subject, number), False)
+        referenced = map(self._target.referenced, schema.definition.references)
+        fields[COPY_MARK] = [each and fingerprint(each) for each in referenced]
         self.changes.append(schema_record(subject, number, fields))
         self._target.add({**fields, "subject": subject, "version": number})
-
-
-def find_repairs(written: Collection[Change], read: Iterable[tuple[bytes | None, bytes | None]]) -> list[Change]:
-    """The records that undo written ones whose version or id another writer has taken just before them.
-
-    ``read`` has the keys and values of the topic, from the last comparison on.
-    """
-    others = Schemas("")
-    repairs: list[Change] = []
-    for key, value in read:
-        if (key, value) not in written:
-            others.apply(key, value)
-            continue
-        ours = Schemas("")
-        ours.apply(key, value)
-        for (subject, number), schema in ours.versions.items():
-            if (theirs := others.versions.get((subject, number))) is not None:
-                if (theirs.id, theirs.definition) != (schema.id, schema.definition):
-                    fields = {**theirs.fields, "deleted": theirs.versions[subject, number]}
-                    repairs.append(schema_record(subject, number, fields))
-            elif (theirs := others.find(schema.id or 0)) is not None and theirs.definition != schema.definition:
-                repairs.append(schema_record(subject, number, None))
-    return repairs

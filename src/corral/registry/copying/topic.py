@@ -19,7 +19,7 @@ from corral.kafka.protocol.partitions import LATEST, TopicPartition
 from corral.kafka.records.keyed import keyed_batch
 from corral.registry.copying.known import Schemas
 from corral.registry.copying.meaning import find_collision
-from corral.registry.copying.registering import find_repairs
+from corral.registry.copying.repairs import Repairs
 from corral.registry.topic import topic_configs
 from corral.schemas.kinds import SchemaError
 
@@ -37,15 +37,15 @@ log = logging.getLogger("corral.move")
 class SchemasTopic:
     """The topic in one cluster. Methods raise ClientError, CopyError."""
 
-    def __init__(self, client: CopyClient, name: str) -> None:
+    def __init__(self, client: CopyClient, name: str, *, registers: bool = False) -> None:
+        """``registers``: the command may add schemas, and so has to repair those that it has added."""
         self.schemas = Schemas(f"{name} at {client.address}")
         self.exists = False
         self._client = client
         self._partition = TopicPartition(name, 0)
         self._position = 0
         self._is_refused = False
-        self._recent: list[tuple[bytes | None, bytes | None]] | None = None
-        """The keys and values that were read since :meth:`register` began."""
+        self._repairs = Repairs() if registers else None
 
     async def refresh(self) -> None:
         """Read the new records. A topic that this user may not read counts as empty."""
@@ -61,6 +61,7 @@ class SchemasTopic:
             if ends.get(partition, self._position) < self._position:
                 self._position = 0
                 self.schemas.clear()
+                self._repairs = self._repairs and Repairs()
         (topic,) = (await client.metadata([partition.topic])).topics
         self.exists = topic.error_code not in (
             ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
@@ -75,8 +76,8 @@ class SchemasTopic:
                 async for chunk in chunks:
                     for record in chunk.batches:
                         self.schemas.apply(record.key, record.value)
-                        if self._recent is not None:
-                            self._recent.append((record.key, record.value))
+                        if self._repairs is not None:
+                            self._repairs.apply(record.key, record.value)
                     self._position = chunk.position
         except ClientError as error:
             if error.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
@@ -88,8 +89,8 @@ class SchemasTopic:
     async def register(self, findings: Findings) -> None:
         """Append the records of these findings, and read them back.
 
-        A registry reads them as those of another instance. If it has given out the same id or version in the moment
-        before, a further record puts its own schema back, and this fails.
+        A registry reads them as those of another instance. If it has given out the same id or version at that moment,
+        further records put its own schema back, and this fails.
         """
         client, (name, _) = self._client, self._partition
         if self._is_refused:
@@ -97,6 +98,31 @@ class SchemasTopic:
         if not self.exists:
             replicas = min(3, len((await read_cluster(client)).brokers))
             await create_topics(client, {name: NewTopic(1, replicas, topic_configs(replicas))})
+        await self._write([change] for change in findings.changes)
+        if await self.repair():
+            raise CopyError(f"another client has registered a schema in {self.schemas.place} meanwhile: try again")
+        for added in findings.added:
+            log.info("registered in %s: %s", self.schemas.place, added)
+
+    @property
+    def needs_repair(self) -> bool:
+        """Whether a registration of this command or an earlier one has collided with one of the registry."""
+        return self._repairs is not None and bool(self._repairs.find())
+
+    async def repair(self) -> bool:
+        """Undo such registrations. Returns whether there were any."""
+        if self._repairs is None or not (changes := self._repairs.find()):
+            return False
+        await self._write([changes])
+        log.warning(
+            "schemas that --register-schemas has added to %s are removed, because its registry has given out the same"
+            " id or version. Consumers may misread records that were copied with them",
+            self.schemas.place,
+        )
+        return True
+
+    async def _write(self, batches: Iterable[list[Change]]) -> None:
+        client = self._client
 
         async def append(batch: bytearray, _: CopyClient) -> int:
             result = await client.produce(self._partition, batch)
@@ -110,23 +136,10 @@ class SchemasTopic:
             if self._position <= last:
                 raise UnavailableError(f"an open transaction hides the new records of {self.schemas.place}")
 
-        async def write(changes: Iterable[Change]) -> None:
-            last = -1
-            for change in changes:
-                last = await client.call(partial(append, keyed_batch([change], client.wall_ms())))
-            await client.retry(partial(read_back, last))
-
-        recent: list[tuple[bytes | None, bytes | None]] = []
-        self._recent = recent
-        try:
-            await write(findings.changes)
-        finally:
-            self._recent = None
-        if repairs := find_repairs(findings.changes, recent):
-            await write(repairs)
-            raise CopyError(f"another client has registered a schema in {self.schemas.place} meanwhile: try again")
-        for added in findings.added:
-            log.info("registered in %s: %s", self.schemas.place, added)
+        last = -1
+        for changes in batches:
+            last = await client.call(partial(append, keyed_batch(changes, client.wall_ms())))
+        await client.retry(partial(read_back, last))
 
 
 async def judge(client: CopyClient, check: SchemaCheck, sightings: Sightings) -> Findings:

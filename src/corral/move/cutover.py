@@ -48,6 +48,7 @@ from corral.move.opposite import READERS, find_covered, read_opposite
 from corral.move.own_losses import find_unbegun_losses
 from corral.move.state import begun_topics, is_copying, kept_topics, reports_in, topics_given_at
 from corral.move.streams import read_internal_topics
+from corral.move.unchecked_schemas import describe_unchecked
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -226,7 +227,9 @@ class Cutover:
         # A search that is cancelled leaves its request on the connection.
         async with self.entering.another() as cluster:
             aborted = await describe_aborted_copies(cluster, group.name, offsets, maps)
-        return [*([f"{group.name} also reads {others}, left out by --topic"] if others else []), *aborted]
+        entries, _ = await self.entering.call(read_state)
+        unchecked = await describe_unchecked(self.leaving, self.entering, entries, {topic for topic, _ in offsets})
+        return [*([f"{group.name} also reads {others}, left out by --topic"] if others else []), *aborted, *unchecked]
 
     async def commit(self, group: Group, steps: Sequence[Step]) -> None:
         """Let the group go on there. Raises ClientError, CopyError.

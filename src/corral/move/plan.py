@@ -135,11 +135,16 @@ def _plan_existing(plan: Plan, topic: Topic, there: Topic, *, is_created: bool) 
             f"it has {there.partitions} there"
         )
     elif there.partitions > topic.partitions:
-        plan.obstacles[name] = (
-            f"{name} has {there.partitions} partitions at the target and {topic.partitions} at the source: "
-            "records with the same key would lie in different ones"
-        )
+        plan.obstacles[name] = describe_more_partitions(topic, there)
     plan.warnings += losses(name, topic.all_settings, there.all_settings)
+
+
+def describe_more_partitions(topic: Topic, there: Topic) -> str:
+    """Why a topic is not copied to one with more partitions."""
+    return (
+        f"{topic.name} has {there.partitions} partitions at the target and {topic.partitions} at the source: "
+        "records with the same key would lie in different ones"
+    )
 
 
 async def prepare_target(target: CopyClient, plan: Plan, *, keeps_offsets: bool = False) -> None:

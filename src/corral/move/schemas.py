@@ -5,18 +5,22 @@ from __future__ import annotations
 import asyncio
 import logging
 from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.client.errors import ClientError
 from corral.kafka.copying.errors import CopyError, PartitionError
 from corral.kafka.copying.reading import ReadOptions, read_state, reading
 from corral.kafka.protocol.primitives import ProtocolError
+from corral.move.checkpoints.topic import write_state
 from corral.move.opposite import read_opposite
-from corral.move.state import taken_topics
+from corral.move.state import state_of, taken_topics
+from corral.move.unchecked_schemas import unchecked_entries, unchecked_uses
 from corral.registry.copying.checking import Findings, SchemaCheck
 from corral.registry.copying.meaning import find_replaced
 from corral.registry.copying.remote import RemoteSchemas
 from corral.registry.copying.sightings import Depth
-from corral.registry.copying.topic import SchemasTopic, judge, judge_and_register, read_collision
+from corral.registry.copying.topic import SchemasTopic, judge, judge_and_register, read_collision, recheck
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Mapping, Sequence
@@ -24,13 +28,16 @@ if TYPE_CHECKING:
     from corral.kafka.client.reading.fetch import Chunk
     from corral.kafka.copying.batches import Copied
     from corral.kafka.copying.client import CopyClient
+    from corral.kafka.copying.move_state import Entries
     from corral.kafka.protocol.partitions import TopicPartition
     from corral.registry.copying.checking import RegistryOptions
-    from corral.registry.copying.sightings import Sightings
+    from corral.registry.copying.sightings import Sightings, Use
 
 _SURVEY_S: Final = 10.0
 """How long a plan reads records, from their ends and then from their starts."""
 _LAST_OFFSETS: Final = 10
+_REGISTERED: Final = "registered-schemas"
+"""The kind of a state record: --register-schemas has seen all records that a move has copied of a topic."""
 
 log = logging.getLogger("corral.move")
 
@@ -55,6 +62,8 @@ class SchemaGuard:
         """The records below these offsets are older than the last look at the source's registry."""
         self._lock = asyncio.Lock()
         """A comparison runs in a thread, so the schemas must not change meanwhile."""
+        self._unchecked: set[Use] = set()
+        """The uses that this command has stored as unchecked."""
 
     async def find_obstacles(self, topics: Container[str]) -> dict[str, str]:
         """Read both registries. Returns why their topic cannot be copied, if it is among these."""
@@ -140,10 +149,71 @@ class SchemaGuard:
                 findings = await judge_and_register(self._source, check, sightings, self._theirs)
             except CopyError as error:
                 raise PartitionError(partitions[min(sightings.samples).topic], str(error)) from None
-        for warning in findings.warnings:
-            log.warning("%s", warning)
+            for warning in findings.warnings:
+                log.warning("%s", warning)
+            await self._store_unchecked(findings.unchecked)
         for topic, reason in findings.errors.items():
             raise PartitionError(partitions[topic], reason)
+
+    async def _store_unchecked(self, uses: Iterable[Use]) -> None:
+        # Other commands cannot ask a source's registry that has a URL.
+        if not self._options.source_url and (new := {*uses} - self._unchecked):
+            try:
+                source_id = (await self._source.retry(self._source.metadata)).cluster_id
+                await self._write_state(unchecked_entries(source_id, new, self._options.topic))
+            except ClientError:
+                # Otherwise the copier's next attempt would pass these uses.
+                self._check.forget()
+                raise
+            self._unchecked |= new
+
+    async def _write_state(self, entries: Entries) -> None:
+        if entries:
+            await self._target.call(lambda client: write_state(client, entries))
+
+    async def review_unchecked(self, entries: Entries, source_id: str | None, topics: Container[str]) -> None:
+        """Warn about the ids that were copied unchecked, or store that they are the same on both sides now."""
+        if self._check.is_coming or not (uses := unchecked_uses(entries, source_id, topics)):
+            return
+        async with self._lock:
+            findings = await recheck(self._source, self._check, uses)
+            same = uses.keys() - {*findings.unchecked}
+            await self._write_state(unchecked_entries(source_id, same, None))
+            self._unchecked -= same
+        for warning in findings.warnings:
+            log.warning("%s", warning)
+
+    async def register_copied(
+        self, entries: Entries, move: str, copied: Mapping[TopicPartition, tuple[int, int]], options: ReadOptions
+    ) -> list[str]:
+        """On request, register the schemas of records that runs without that request have copied. Returns errors.
+
+        Call it before anything is copied. ``copied`` has offsets of the source for all partitions of the run.
+        """
+        topics, done = {topic for topic, _ in copied}, {topic for (topic,) in state_of(entries, _REGISTERED, move)}
+        if not (self._options.registers and self._check.source.is_known):
+            await self._write_state({(_REGISTERED, move, topic): None for topic in sorted(topics & done)})
+            return []
+        sightings, topics = self._check.sightings(), topics - done
+        if sightings.depth is not Depth.ALL:
+            return []
+        if unsearched := {each: span for each, span in copied.items() if each.topic in topics and span[0] < span[1]}:
+            log.info("searching the records that were copied before for schemas to register")
+        try:
+            await self._read(sightings, unsearched, options)
+            # The source may have deleted the originals.
+            for use in unchecked_uses(entries, (await self._source.metadata()).cluster_id, topics):
+                sightings.samples.setdefault(use, set())
+            await self._theirs.refresh()
+            findings = await judge_and_register(self._source, self._check, sightings, self._theirs)
+        except (ClientError, CopyError) as error:
+            if isinstance(error, ClientError) and error.is_retriable:
+                raise
+            return [f"cannot register the schemas of the records that were copied before: {error}"]
+        for warning in findings.warnings:
+            log.warning("%s", warning)
+        await self._write_state({(_REGISTERED, move, topic): True for topic in sorted(topics - {*findings.errors})})
+        return [f"an earlier run has copied {topic} unchecked: {reason}" for topic, reason in findings.errors.items()]
 
     async def _refresh_source(self) -> bool:
         """Returns whether the source's topic had news. Then it reads the target's, too."""
@@ -180,12 +250,15 @@ class SchemaGuard:
             )
         return findings
 
-    async def _read(self, sightings: Sightings, ends: Mapping[TopicPartition, tuple[int, int]]) -> None:
+    async def _read(
+        self, sightings: Sightings, ends: Mapping[TopicPartition, tuple[int, int]], options: ReadOptions | None = None
+    ) -> None:
         starts = {each: first for each, (first, end) in ends.items() if first < end}
         until = {each: ends[each][1] for each in starts}
+        bounded = replace(options or ReadOptions(), until=until, keeps_offsets=True)
 
         async def read() -> None:
-            async with reading(self._source, dict(starts), ReadOptions(until, keeps_offsets=True)) as reader:
+            async with reading(self._source, dict(starts), bounded) as reader:
                 while starts:
                     for chunk in await reader.next(None):
                         _add(sightings, chunk)

@@ -14,9 +14,9 @@ from corral.kafka.client.errors import ClientError
 from corral.kafka.copying.errors import CopyError
 from corral.kafka.copying.inventory import read_cluster
 from corral.kafka.copying.pace import Pace
-from corral.kafka.copying.reading import read_state
+from corral.kafka.copying.reading import ReadOptions, read_state
 from corral.move.checkpoints.reports import accept_losses, write_report
-from corral.move.checkpoints.topic import SLOTS, create_progress_topic, record_format
+from corral.move.checkpoints.topic import SLOTS, copied_until_of, create_progress_topic, read_progress, record_format
 from corral.move.copy.copier import CopyContext
 from corral.move.copy.loop_prevention import LoopPrevention
 from corral.move.late_copies import describe_late
@@ -33,10 +33,11 @@ from corral.move.state import REPORT_S, Report, describe_accepted, describe_loss
 if TYPE_CHECKING:
     from corral.client import Client
     from corral.kafka.copying.client import CopyClient
-    from corral.move.refresh.model import RunOptions
+    from corral.move.refresh.model import Observed, RunOptions
 
 _RETRY_REFRESHES: Final = 6
 """Partitions that cannot be copied are tried again at every sixth refresh."""
+_WITH_COPIES: Final = (TopicState.COPYING, TopicState.PROMOTED)
 
 log = logging.getLogger("corral.move")
 
@@ -58,6 +59,9 @@ class Worker:
         """Messages about what this run, an earlier one or another worker has lost."""
         self._problem: str | None = None
         """Why the last refresh has failed."""
+        self._unregistered: list[str] | None = None
+        """Why the schemas of earlier copies were not registered. None before the search for them."""
+        self._loop_prevention: LoopPrevention | None = None
         self.counts = self._slots.counts
         self.warnings: list[str] = []
         """After :meth:`run`: what consumers at the target will notice, also from earlier runs."""
@@ -82,13 +86,13 @@ class Worker:
         messages = [*self.state.errors.values(), *self._performer.late.values(), *self._slots.failures.values()]
         if self._options.once and not self._slots.is_complete:
             messages.append("the run was stopped before its end: run it again")
-        return [*messages, *self.state.unread, *self._lost]
+        return [*messages, *self.state.unread, *self._lost, *(self._unregistered or ())]
 
     def problems(self) -> list[str]:
         """What holds the running worker up."""
         copiers = self._slots.copiers.values()
         problems = [self._problem, *self.state.errors.values(), *self._performer.late.values()]
-        problems += [copier.problem for copier in copiers]
+        problems += [*(self._unregistered or ()), *(copier.problem for copier in copiers)]
         problems += [str(error) for copier in copiers for error in copier.failed.values()]
         return sorted({problem for problem in problems if problem})
 
@@ -111,12 +115,13 @@ class Worker:
         await create_progress_topic(target)
         await target.call(record_format)
         await target.retry(self._review_losses)
+        self._loop_prevention = LoopPrevention(source, target, target_id)
         context = CopyContext(
             name=move,
             source=source,
             target=target,
             source_id=source_id,
-            loop_prevention=LoopPrevention(source, target, target_id),
+            loop_prevention=self._loop_prevention,
             pace=Pace(self._options.bytes_per_s),
             identities=performer.identities,
             max_bytes=performer.max_bytes,
@@ -152,6 +157,30 @@ class Worker:
         observed = await observe(self._source, self._target, self.state, fetched_ends, self._schemas)
         await self._schemas.repair()
         await self._performer.perform(decide(observed, self.state))
+        if self._unregistered is None:
+            await self._register_copied(observed)
+        await self._schemas.review_unchecked(observed.entries, self.state.source_id, self.state.topics)
+
+    async def _register_copied(self, observed: Observed) -> None:
+        target, move = self._target, self._options.name
+        has_copies = {topic for topic, now in self.state.topics.items() if now in _WITH_COPIES}
+        # A refresh that is repeated has not read the checkpoints.
+        positions = observed.checkpoints
+        if self._options.registries.registers and not positions:
+            positions = copied_until_of(await read_progress(target, move))
+        ends = {each: ends for each, ends in observed.plan.ends.items() if each.topic in has_copies}
+        copied = {each: (first, min(end, positions.get(each, 0))) for each, (first, end) in ends.items()}
+        options = ReadOptions(loop_prevention=self._loop_prevention)
+        # The search can take long.
+        search = asyncio.create_task(self._schemas.register_copied(observed.entries, move, copied, options))
+        stopping = asyncio.create_task(self._slots.stopped.wait())
+        try:
+            await asyncio.wait((search, stopping), return_when=asyncio.FIRST_COMPLETED)
+            self._unregistered = search.result() if search.done() else []
+        finally:
+            for task in (search, stopping):
+                task.cancel()
+            await asyncio.gather(search, stopping, return_exceptions=True)
 
     async def _drop_deleted(self, *, at_source: bool) -> None:
         source, target, state = self._source, self._target, self.state

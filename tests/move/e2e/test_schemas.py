@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
 import time
 import uuid
 from functools import partial
@@ -17,10 +18,11 @@ from corral.kafka.records.batch import Record, build_batch
 from corral.kafka.records.compression import Codec
 from corral.move.copy.copier import Copier
 from corral.registry.copying.known import Schemas
+from corral.registry.copying.sightings import Sampler
 from corral.registry.copying.topic import SchemasTopic
 from corral.registry.records import guid_of, schema_record, subject_record
 from corral.testing import Broker
-from tests.support.kafka.random_cluster import client_of, command
+from tests.support.kafka.random_cluster import client_of, command, create_group
 from tests.support.move.virtual import Producer, virtual_commands
 
 
@@ -194,6 +196,42 @@ def test_an_unknown_registry_is_a_warning(brokers, copy, move, unknown):
     write(source, (None, framed(1)))
     for output in (copy(), move("verify"), move("plan")):
         assert "has no schemas" in output
+
+
+@pytest.mark.parametrize("theirs", [ORDER, REFUND])
+def test_ids_that_were_copied_unchecked_are_compared_with_a_later_registry(brokers, move, theirs):
+    source, target = brokers
+    register(source, 1, ORDER)
+    write(source, (None, framed(1)))
+    create_group(source, "classic", "g", ("orders", 0), 0)
+    move("run", "--once")
+    commands = ("status",), ("cutover", "g", "--dry-run"), ("run", "--once")
+    for arguments in commands:
+        assert "has no schemas" in move(*arguments)
+    register(target, 1, theirs)
+    for arguments in commands:
+        assert ("would misread" in move(*arguments)) == (theirs != ORDER)
+    if theirs != ORDER:
+        assert "would misread" in move("run", "--once", "--register-schemas", status=1)
+
+
+@pytest.mark.parametrize("options", [(), ("--keep-offsets",)], ids=["plain", "with offsets"])
+def test_the_schemas_of_earlier_copies_are_registered_on_request(brokers, move, monkeypatch, caplog, options):
+    source, target = brokers
+    caplog.set_level(logging.INFO, "corral.move")
+    # No run samples any of these records.
+    monkeypatch.setattr(Sampler, "takes", lambda *_: False)
+    for schema_id, text in ((1, ORDER), (2, REFUND), (3, avro("Unused"))):
+        register(source, schema_id, text, version=schema_id)
+    write(source, (None, framed(1)))
+    move("run", "--once", *options)
+    write(source, (None, framed(2)))
+    searches = ["searching" in move("run", "--once", "--register-schemas") for _ in range(2)]
+    assert searches == [True, False]
+    assert registry_of(target) == {("orders-value", 1): (1, ORDER), ("orders-value", 2): (2, REFUND)}
+    assert "schema" not in move("status") + move("verify")
+    move("run", "--once")
+    assert "searching" in move("run", "--once", "--register-schemas")
 
 
 @pytest.mark.parametrize("theirs", [ORDER, REFUND])

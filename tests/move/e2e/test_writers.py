@@ -9,7 +9,9 @@ import pytest
 
 from corral.kafka.admin.group_offsets import fetch_group_offsets
 from corral.kafka.admin.groups import Group, GroupDescription, GroupType, Member
+from corral.kafka.admin.identity import Identity
 from corral.kafka.copying.batches import Copied
+from corral.kafka.copying.client import CLIENT_ID
 from corral.move import cutover
 from corral.move.copy import key_filter, other_writers
 from corral.move.copy.time_rules import TimeRules
@@ -18,7 +20,7 @@ from corral.move.sharing import Shared
 from corral.system.native import NATIVE
 from corral.testing import Broker, Server
 from tests.support.cli.recommendations import follow
-from tests.support.kafka.random_cluster import MONTH_AGO_MS, call, command, create_group, delete_records
+from tests.support.kafka.random_cluster import MONTH_AGO_MS, call, command, create_group, delete_records, delete_topic
 from tests.support.move.virtual import Producer, virtual_commands
 
 COMPACTED = {"cleanup_policy": "compact"}
@@ -322,8 +324,30 @@ def test_a_group_does_not_skip_what_only_the_target_has_deleted(brokers, move):
     create_group(source, "classic", "g", ("t", 0), 1)
     delete_records(target, ("t", 0), 2)
     assert "still has in t-0 from offset 1" in move("cutover", "g", status=1)
+    assert "t-0: the target has deleted its offsets below 2" in move("status")
     delete_records(source, ("t", 0), 2)
+    assert "deleted" not in move("status")
     assert "from 1 to 2" in move("cutover", "g")
+
+
+def test_status_names_what_has_no_row_or_cannot_be_copied(brokers, move):
+    for broker, partitions in zip(brokers, (1, 2), strict=True):
+        broker.create_topic("t", partitions)
+    shown = move("status", "--topic", "t", "--topic", "typo")
+    assert "t has 2 partitions at the target and 1 at the source" in shown
+    assert "has no topic typo" in shown
+
+
+@pytest.mark.parametrize("keeps_offsets", [False, True])
+def test_status_notices_a_truncated_target(brokers, move, monkeypatch, keeps_offsets):
+    source, target = brokers
+    monkeypatch.setattr(Identity, "conflict", lambda *_: None)
+    source.create_topic("t")
+    write(source, "a1 a2 a3")
+    move("run", "--once", *["--keep-offsets"] * keeps_offsets)
+    delete_topic(target, "t")
+    target.create_topic("t", **({"corral_copied_by": CLIENT_ID} if keeps_offsets else {}))
+    assert ('"lag": 3' if keeps_offsets else "the target has truncated t-0") in move("status", "--json")
 
 
 def test_a_partition_without_an_offset_gets_one_unless_it_has_old_records(brokers, move):

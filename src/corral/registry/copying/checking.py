@@ -13,7 +13,7 @@ from corral.registry.copying.sightings import Depth, Sampler, Sightings
 from corral.system.settings.registry import DEFAULT_TOPIC
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
+    from collections.abc import Collection, Iterable
 
     from corral.registry.copying.known import Known, Schemas
     from corral.registry.copying.sightings import Use
@@ -47,6 +47,8 @@ class Findings:
     """The schemas to register, in words."""
     changes: list[Change] = field(default_factory=list)
     """The records that register them."""
+    unchecked: list[Use] = field(default_factory=list)
+    """The uses that may be copied, although the consumers' registry is not known to have their schemas."""
 
 
 class _Likelihood(Enum):
@@ -123,8 +125,22 @@ class SchemaCheck:
                         findings.errors.setdefault(use.topic, problem)
                         continue
                     self._warn(findings, use, "target", problem)
+                    findings.unchecked.append(use)
             self._settled.add(use)
         self._register(findings, [(use, ours) for use, ours in missing if use.topic not in findings.errors])
+        return findings
+
+    def recheck(self, uses: Iterable[Use]) -> Findings:
+        """Compare uses that were copied unchecked. That gives only warnings. Raises SchemaError."""
+        findings = Findings()
+        for use in sorted(uses):
+            ours = self.source.find(id_of(use.mention))
+            if ours is None:
+                findings.unchecked.append(use)
+            elif problem := self._compare(use, ours):
+                findings.unchecked.append(use)
+                kind = "copied" if self.target.is_known else "target"
+                self._warn(findings, use, kind, f"an earlier run has copied {use.topic} unchecked: {problem}")
         return findings
 
     def _looks_framed(self, use: Use, samples: Collection[bytes]) -> bool:

@@ -81,4 +81,4 @@ class Repairs:
 
 def _has_other_references(fields: _Fields, versions: Mapping[_Version, _Fields]) -> bool:
     found = (versions.get(reference[1:]) for reference in decode_schema(fields).definition.references)
-    return [each and fingerprint(decode_schema(each)) for each in found] != fields[COPY_MARK]
+    return bool([each and fingerprint(decode_schema(each)) for each in found] != fields[COPY_MARK])

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
     from corral.kafka.copying.client import CopyClient
     from corral.registry.copying.checking import Findings, SchemaCheck
-    from corral.registry.copying.sightings import Sightings
+    from corral.registry.copying.sightings import Sightings, Use
     from corral.registry.records import Change
 
 log = logging.getLogger("corral.move")
@@ -146,6 +146,13 @@ async def judge(client: CopyClient, check: SchemaCheck, sightings: Sightings) ->
     """As :meth:`SchemaCheck.judge`, while the event loop goes on. Raises ClientError, CopyError."""
     results: list[Findings] = []
     await _aside(client, lambda: results.append(check.judge(sightings)))
+    return results[0]
+
+
+async def recheck(client: CopyClient, check: SchemaCheck, uses: Iterable[Use]) -> Findings:
+    """As :meth:`SchemaCheck.recheck`, while the event loop goes on. Raises ClientError, CopyError."""
+    results: list[Findings] = []
+    await _aside(client, lambda: results.append(check.recheck(uses)))
     return results[0]
 
 

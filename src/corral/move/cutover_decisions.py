@@ -228,7 +228,9 @@ def first_steps(observed: Observed, evidence: Evidence) -> tuple[list[Step], lis
         if each in copied and each not in old
     ]
     warnings = []
-    if unknown := sorted(old & copied):
+    # A partition that no run has copied may have the entered cluster's own records.
+    own = {each for each in {*partitions} - {*filled} - copied if range(*entering.ends.get(each, (0, 0)))}
+    if unknown := sorted(old & copied | own):
         warnings.append(f"{name} has no offset in {listed(unknown)}: with auto.offset.reset=latest it skips records")
     if lacking := [each for each in filled if each not in copied]:
         warnings.append(

@@ -11,7 +11,8 @@ from corral.kafka.admin.group_offsets import fetch_group_offsets
 from corral.kafka.admin.groups import Group, GroupDescription, GroupType, Member
 from corral.kafka.admin.identity import Identity
 from corral.kafka.copying.batches import Copied
-from corral.kafka.copying.client import CLIENT_ID
+from corral.kafka.copying.client import CLIENT_ID, run_with
+from corral.kafka.copying.inventory import add_partitions
 from corral.move import cutover
 from corral.move.copy import key_filter, other_writers
 from corral.move.copy.time_rules import TimeRules
@@ -20,7 +21,15 @@ from corral.move.sharing import Shared
 from corral.system.native import NATIVE
 from corral.testing import Broker, Server
 from tests.support.cli.recommendations import follow
-from tests.support.kafka.random_cluster import MONTH_AGO_MS, call, command, create_group, delete_records, delete_topic
+from tests.support.kafka.random_cluster import (
+    MONTH_AGO_MS,
+    call,
+    client_of,
+    command,
+    create_group,
+    delete_records,
+    delete_topic,
+)
 from tests.support.move.virtual import Producer, virtual_commands
 
 COMPACTED = {"cleanup_policy": "compact"}
@@ -360,6 +369,18 @@ def test_a_partition_without_an_offset_gets_one_unless_it_has_old_records(broker
     create_group(source, "classic", "g", ("t", 0), 0)
     assert "g has no offset in t-1, t-3: with auto.offset.reset=latest it skips" in move("cutover", "g")
     assert offsets(target, "g") == {("t", 0): 0, ("t", 2): 0}
+
+
+def test_a_partition_without_an_offset_is_named_if_only_the_entered_cluster_has_records(brokers, move):
+    source, target = brokers
+    source.create_topic("t")
+    move("run", "--once")
+    for broker in brokers:
+        client = client_of(broker)
+        run_with(add_partitions(client, {"t": 2}), client)
+    write(source, "a1", partition=1)
+    create_group(target, "classic", "g", ("t", 0), 0)
+    assert "g has no offset in t-1: with auto.offset.reset=latest it skips" in move("cutover", "g", "--back")
 
 
 def test_a_returning_group_is_told_what_the_old_cluster_lacks(brokers, move):

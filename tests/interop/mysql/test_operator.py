@@ -696,6 +696,28 @@ def test_a_rename_is_taken_back_only_with_the_current_table(shop):
     task.copy()
 
 
+def test_a_table_that_is_included_again_without_a_snapshot_is_compared(shop):
+    task = shop(*KEYED, "CREATE TABLE b LIKE t")
+    task.copy()
+    task.change(first_copy=False)
+    task.select(exclude=(f"{task.name}.t",))
+    task.write("INSERT INTO t (id) VALUES (4)")
+    task.copy("b")
+    task.select(exclude=())
+    task.stops("has left it out for some time, and it is not a copy: 1 rows are missing")
+    assert "is not a copy" in task.errors()
+
+
+def test_a_task_that_has_lost_its_checkpoint_compares_its_tables(shop):
+    task = shop(*KEYED)
+    task.copy()
+    task.change(first_copy=False)
+    task.write("INSERT INTO t (id) VALUES (4)")
+    task.tamper("DROP DATABASE corral_replicator")
+    with task:
+        task.warns("the target had no checkpoint, and it is not a copy: 1 rows are missing")
+
+
 def test_a_checkpoint_of_an_earlier_version_continues(shop, caplog):
     caplog.set_level(logging.INFO)
     task = shop(*KEYLESS)

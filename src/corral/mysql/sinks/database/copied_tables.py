@@ -163,13 +163,15 @@ class CopiedTables:
         taken = self._take_tables([name for name in names if name not in self._pending], seen)
         written = self._inspect_at_start(seen, start) if watch.is_active else []
         for name in () if is_trusted or not stored else sorted({*taken, *moved}):
-            # With first_copy = false, a person says that a newly included table is right.
             if before.has(name) and not self.has(name):
                 old, new = marks.get(before.target(name)), watch.mark(name)
                 # RENAME TABLE at the target keeps the id.
                 is_same = old and new and old.identity.table_id and not old.identity.differs_from(new.identity)
                 reason = "rename has changed" if name in moved else "the task has not copied it"
                 watch.doubt(name, reason, is_suspect=not (is_same and name in moved))
+            elif (old := marks.get(self._selection.target(name))) and old.is_left and not self.has(name):
+                # With first_copy = false, a person says that a newly included table is right. This one may be stale.
+                watch.doubt(name, "the task has left it out for some time")
         for name in self._complete.intersection(before.with_column_names()):
             self._target.commit()
             self._adjustments.name_columns(name, before.column_names(name))
@@ -298,6 +300,12 @@ class CopiedTables:
             if mark.has_rows and (sighting := seen.get(self._selection.target(name))) and not sighting.has_rows:
                 self.watch.doubt(name, EMPTIED)
         self.watch.doubt_loaded(marks, seen)
+
+    def doubt_found(self) -> None:
+        """For a task that has run before, and has found tables but no checkpoint at its target. This commits."""
+        for name in sorted(self._complete):
+            self.watch.doubt(name, "the task has run before, and the target had no checkpoint", is_suspect=False)
+        self._target.commit()
 
     def resume_filling(self) -> None:
         """From now on, a copy that others have emptied gets a snapshot, if the settings allow snapshots."""

@@ -159,6 +159,8 @@ class DatabaseSink(Sink):
         start = Start.INHERITED if is_heir and self._start is Start.CONTINUED else self._start
         self._tables.reconcile(self._settings.patterns, start, skips=self._context.skips)
         self._is_reconciled = True
+        if notes is not None and notes.read() == _HAS_BEGUN and self.checkpoint.position is None:
+            self._tables.doubt_found()
         if notes is not None and notes.read() != _HAS_BEGUN:
             notes.write(_HAS_BEGUN, now=True)
 

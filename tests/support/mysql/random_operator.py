@@ -60,6 +60,8 @@ _KNOWN_BEFOREHAND = (
     r"is newly included|rename leads|is not a copy|loaded again|start_at:|lacks the privilege|has rows in"
 )
 """The failures that ``check`` must report, too."""
+_NOT_COMPARABLE = "it has no key by which rows with JSON could be compared"
+"""What ``verify`` and the status say if a MariaDB server is one of the two. That claims no difference."""
 
 
 class _Session:
@@ -352,7 +354,9 @@ class RandomOperator:
         with suppress(pymysql.ProgrammingError):
             where = f"task = '{self._name}' AND mark REGEXP {pattern}"
             tables = self._target.run(f"SELECT target_table FROM corral_replicator.marks WHERE {where}")
-            return {table.removesuffix("2") for (table,) in tables} - self._hidden
+            warnings = self._task.status.warnings if self._task.status else ()
+            undecided = {"log"} if any(_NOT_COMPARABLE in each for each in warnings) else set()
+            return {table.removesuffix("2") for (table,) in tables} - self._hidden - undecided
         return False
 
     def _tick(self):
@@ -374,6 +378,7 @@ class RandomOperator:
         results = list(compare(self._task.settings, 0, lambda *_: None))
         found = [each for each in results if not each.is_same or any(index.is_error for index in each.indexes)]
         if not differences:
+            found = [each for each in found if _NOT_COMPARABLE not in (each.problem or "")]
             assert not found or self._hidden, f"verify finds what is not there: {found}"
             return None
         # The task goes on, so it may have filled an emptied table between the two comparisons.

@@ -750,6 +750,30 @@ def test_rows_of_a_table_that_the_user_cannot_see_stop_the_task(shop):
     assert task.verify() == []
 
 
+def test_a_stale_copy_of_a_table_that_the_user_cannot_see_stops_the_task(shop):
+    task = shop(*KEYED, "CREATE TABLE b LIKE t")
+    task.copy()
+    task.select(exclude=(f"{task.name}.b",))
+    task.write("INSERT INTO b (id) VALUES (1)")
+    task.copy()
+    task.see_only("t")
+    task.select(exclude=())
+    task.write("INSERT INTO b (id) VALUES (2)")
+    task.stops("lacks the privilege SELECT")
+    assert task.verify() == [f"{task.name}.b"]
+
+
+def test_ddl_that_may_change_values_waits_for_the_privilege_to_read_them(shop):
+    task = shop(*KEYED, "CREATE TABLE b (id INT) SELECT 1 AS id", pair=(MYSQL, MARIADB))
+    task.copy()
+    task.see_only("t")
+    task.write("ALTER TABLE b ADD j JSON NOT NULL")
+    task.stops("lacks the privilege SELECT")
+    assert "lacks the privilege SELECT" in task.errors()
+    task.source.run(f"GRANT SELECT, LOCK TABLES ON {task.name}.* TO {task.name}")
+    task.copy("b")
+
+
 def test_read_only_refuses_only_a_user_whom_it_keeps_from_writing(shop):
     task = shop(*KEYED)
     grants = [f"GRANT ALL ON {database}.* TO {task.name}" for database in (task.name, "corral_replicator")]

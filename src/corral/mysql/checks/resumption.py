@@ -92,7 +92,7 @@ def check_checkpoint(settings: TaskSettings, source: Source, checkpoint: Checkpo
 
 
 def check_copies(
-    settings: TaskSettings, names: list[TableName], checkpoint: Checkpoint, target: Any
+    settings: TaskSettings, source: Source, names: list[TableName], checkpoint: Checkpoint, target: Any
 ) -> Iterator[Finding]:
     """Whether the tables of a target database belong to the checkpoint. ``target`` is a connection."""
     if settings.two_way:
@@ -101,6 +101,8 @@ def check_copies(
     before = selection_of(checkpoint.patterns, selection) if checkpoint.patterns else selection
     marks, committed_s = read_marks(run, settings.name), read_commit_time(run, settings.name)
     seen = look_at(run, identify(target), settings.name, set(map(selection.target, names)))
+    suspects = (mark.origin for mark in marks.values() if mark.is_suspect and not mark.is_left)
+    yield from check_readable(source, [name for name in suspects if selection.has(name) and name not in names])
     phases = {name: state.phase for name, state in checkpoint.tables.items()}
     if settings.first_copy:
         done = [name for name in names if phases.get(name, Phase.DONE) is Phase.DONE]

@@ -400,7 +400,7 @@ def _check_both(
     if checkpoint.position is None:
         yield from _check_target_tables(settings, reader, names, target)
     else:
-        yield from check_copies(settings, names, checkpoint, target)
+        yield from check_copies(settings, reader, names, checkpoint, target)
 
 
 def _check_two_way(source: Any, target: Any) -> Iterator[Finding]:

@@ -194,6 +194,10 @@ class SchemaApplier:
             # Most such statements do give the same values, so a comparison is better than a stop.
             log.warning("%s cannot be copied again, although %s", name, reason)
             self._tables.watch.doubt(name, reason)
+            if self._tables.watch.mark(name) and is_denied(self._source, name):
+                # Neither a snapshot nor a comparison is possible. The stored doubt tells that to ``check``.
+                self._target.commit()
+                self._refuse_unreadable(name)
             return None
         return reason
 

@@ -30,6 +30,7 @@ from corral.mysql.sinks.database.shape_alignment import ShapeAlignment
 from corral.mysql.sinks.database.table_adjustments import TableAdjustments
 from corral.mysql.sinks.database.table_watch import TableWatch
 from corral.mysql.sinks.database.target import Target
+from corral.mysql.source.privileges import is_denied
 from corral.mysql.source.snapshot import Phase
 
 if TYPE_CHECKING:
@@ -243,7 +244,18 @@ class DatabaseSink(Sink):
             if self._added.expect(name):
                 self._tables.add(name)
             return False
+        mark = self._target.marks.get(self._target_name(name))
+        if mark is not None and mark.is_left and mark.origin == name and self._is_hidden(name):
+            # The start could not see that the settings lead back to this copy, which has missed changes.
+            if self._added is not None:
+                self._tables.add(name)
+                return False
+            self._tables.register(name)
         return True
+
+    def _is_hidden(self, name: TableName) -> bool:
+        """Whether the task has not taken a table, and its user may not read it."""
+        return not (self._tables.is_complete(name) or self._tables.has(name)) and is_denied(self._source, name)
 
     def schema(self, name: TableName) -> TableSchema | None:
         return self._target.tables.schema(self._target_name(name))

@@ -113,6 +113,13 @@ def test_a_scram_client_knows_a_server_without_the_password() -> None:
             client.answer(challenge)
 
 
+def test_a_scram_client_does_not_hash_for_minutes() -> None:
+    client = ScramClient("SCRAM-SHA-512", "alice", "secret", "c")
+    assert client.read_challenge(b"r=cs,s=c2FsdA==,i=2000000").iterations == 2_000_000
+    with pytest.raises(AuthenticationError, match="999999999 iterations, which would take too long"):
+        client.read_challenge(b"r=cs,s=c2FsdA==,i=999999999")
+
+
 @pytest.mark.parametrize(
     "tokens",
     [

@@ -21,6 +21,8 @@ HASHES: Final = {"SCRAM-SHA-256": "sha256", "SCRAM-SHA-512": "sha512"}
 """The hash function of each mechanism."""
 ITERATIONS_MIN: Final = 4096
 
+_CLIENT_ITERATIONS_MAX: Final = 10_000_000
+"""They take seconds, and nothing interrupts a hash. Only ZooKeeper can give a broker credentials with over 16,384."""
 _FIRST: Final = re.compile(r"([ny],(?:a=([^,]*))?,)(n=([^,]+),r=([!-+\--~]+)(?:,(.*))?)", re.DOTALL)
 _CHALLENGE: Final = re.compile(r"r=([!-+\--~]+),s=([A-Za-z0-9+/=]+),i=([0-9]{1,9})(?:,.*)?", re.DOTALL)
 _FINAL: Final = re.compile(r"(c=([A-Za-z0-9+/=]*),r=([!-+\--~]+)(?:,.*)?),p=([A-Za-z0-9+/=]+)", re.DOTALL)
@@ -185,6 +187,8 @@ class ScramClient:
             raise AuthenticationError("the server's message does not belong to this login")
         if iterations < ITERATIONS_MIN:
             raise AuthenticationError(f"the server asks for {iterations} iterations, which protect no password")
+        if iterations > _CLIENT_ITERATIONS_MAX:
+            raise AuthenticationError(f"the server asks for {iterations} iterations, which would take too long")
         return Challenge(matched[0], nonce, salt, iterations)
 
     def prove(self, challenge: Challenge, salted: bytes) -> bytes:

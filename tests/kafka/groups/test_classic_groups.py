@@ -18,6 +18,7 @@ from corral.kafka.protocol.messages.groups import (
     LeaveGroupRequest,
     ListGroupsRequest,
     MemberIdentity,
+    SyncGroupRequest,
 )
 from corral.kafka.protocol.messages.offsets import (
     OffsetCommitRequest,
@@ -141,6 +142,12 @@ def test_a_static_member_that_has_forgotten_its_id_is_not_fenced() -> None:
     groups.restart()
     without_id = JoinGroupResponse(generation_id=old.generation_id, member_id="")
     assert groups.beat(without_id, instance_id="i") == ErrorCode.UNKNOWN_MEMBER_ID
+    ids: dict[str, Any] = {"group_id": "g", "member_id": "", "group_instance_id": "i"}
+    sync = SyncGroupRequest(generation_id=old.generation_id, **ids)
+    assert groups.call("sync_group", sync, 3).error_code == ErrorCode.UNKNOWN_MEMBER_ID
+    topic = OffsetCommitRequestTopic(name="t", partitions=[OffsetCommitRequestPartition()])
+    commit = OffsetCommitRequest(generation_id_or_member_epoch=old.generation_id, topics=[topic], **ids)
+    assert groups.call("offsets.commit", commit).topics[0].partitions[0].error_code == ErrorCode.UNKNOWN_MEMBER_ID
     new = groups.join(instance_id="i")[0]
     assert groups.beat(new, instance_id="i") == ErrorCode.NONE
     assert groups.beat(old, instance_id="i") == ErrorCode.FENCED_INSTANCE_ID

@@ -234,6 +234,15 @@ def test_nothing_expires_while_subscriptions_are_not_understood(fields: dict[str
     assert after_days(groups, 8) == (1, 1)
 
 
+@pytest.mark.parametrize(("instance_id", "error"), [(None, ErrorCode.NONE), ("i", ErrorCode.UNKNOWN_MEMBER_ID)])
+def test_only_an_old_producer_commits_without_a_generation(instance_id: str | None, error: ErrorCode) -> None:
+    groups = Groups()
+    groups.form(1, instance_id="i")
+    topic = TxnOffsetCommitRequestTopic(name="t", partitions=[TxnOffsetCommitRequestPartition(committed_offset=2)])
+    request = TxnOffsetCommitRequest(group_id="g", producer_id=5, group_instance_id=instance_id, topics=[topic])
+    assert groups.call("offsets.commit_transactional", request, 3).topics[0].partitions[0].error_code == error
+
+
 def test_a_static_member_that_returns_with_other_topics_keeps_their_offsets() -> None:
     groups = with_offsets()
     groups.form(1, instance_id="i", metadata=SUBSCRIPTION.replace(b"t", b"u"))

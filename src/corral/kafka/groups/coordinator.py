@@ -210,9 +210,7 @@ class GroupCoordinator:
         if error == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS:
             # Sessions begin again when the group is loaded.
             return groups.HeartbeatResponse()
-        # librdkafka forgets its id when its session times out, and sends heartbeats without one until the application
-        # polls. FENCED_INSTANCE_ID would end a static member that has no rival.
-        group = None if error or not message.member_id else self.registry.find(message.group_id)
+        group = None if error else self.registry.find(message.group_id)
         if isinstance(group, ClassicGroup):
             error = group.heartbeat(message.member_id, message.group_instance_id, message.generation_id, now_ms)
         elif isinstance(group, ConsumerGroup):

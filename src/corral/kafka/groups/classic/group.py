@@ -499,8 +499,9 @@ class ClassicGroup(Group):
 
     def _check_generation(self, member_id: str, instance_id: str | None, generation: int) -> ErrorCode:
         error = self.members.check(member_id, instance_id)
-        if error and generation > self.generation:
-            # No rival has replaced this member: the last coordinator stopped before it stored the generation.
+        if error and (not member_id or generation > self.generation):
+            # FENCED_INSTANCE_ID would end a member that no rival has replaced. Either librdkafka has forgotten its id
+            # after a session timeout, or the last coordinator stopped before it stored the generation.
             return ErrorCode.UNKNOWN_MEMBER_ID
         if not error and generation != self.generation:
             return ErrorCode.ILLEGAL_GENERATION
@@ -557,7 +558,7 @@ class ClassicGroup(Group):
     def check_commit(
         self, member_id: str, instance_id: str | None, epoch: int, now_ms: int, *, version: int, is_transactional: bool
     ) -> ErrorCode:
-        if epoch < 0 and (self.state is ClassicState.EMPTY or (is_transactional and not member_id)):
+        if epoch < 0 and (self.state is ClassicState.EMPTY or (is_transactional and not member_id and not instance_id)):
             # The client uses the group only to store offsets, or is an old transactional producer.
             return ErrorCode.NONE
         error = self._check_generation(member_id, instance_id, epoch)

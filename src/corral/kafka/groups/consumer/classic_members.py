@@ -143,7 +143,8 @@ def _find_member(
 
 def _classic_member(group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int) -> ConsumerMember:
     """The member of a SyncGroup or Heartbeat. Raises RequestError."""
-    if instance_id is not None and group.static.get(instance_id, member_id) != member_id:
+    # librdkafka forgets its id after a session timeout. That does not show a rival.
+    if member_id and instance_id is not None and group.static.get(instance_id, member_id) != member_id:
         raise RequestError(ErrorCode.FENCED_INSTANCE_ID, "another member uses this instance id now")
     member = group.members.get(member_id)
     if member is None or member.classic is None:

@@ -68,7 +68,9 @@ def start(*, outlives_caller):
         raise RuntimeError(f"the node has ended:\n{(HOME / 'node.log').read_text()[-2000:]}")
     _load_pause_image()
     _add_volumes()
-    run("kubectl", "wait", "--for=create", "--for=condition=Ready", f"--timeout={LIMIT_S}s", "node/node")
+    # Of several --for, kubectl takes only the last.
+    for state in ("create", "condition=Ready"):
+        run("kubectl", "wait", f"--for={state}", f"--timeout={LIMIT_S}s", "node/node")
 
 
 def stop():

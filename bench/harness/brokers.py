@@ -55,6 +55,7 @@ class BrokerSide(ABC):
     name: str
     is_jvm = False
     is_kraft = False
+    has_share_groups = True
 
     @abstractmethod
     def command(self, properties: Path) -> list[str]:
@@ -104,7 +105,7 @@ class ApacheBroker(BrokerSide):
 
     def __init__(self, *, is_kraft: bool = False, heap_mib: int | None = None) -> None:
         """Without ``heap_mib``, the heap is that of kafka-server-start.sh."""
-        self.is_kraft = is_kraft
+        self.is_kraft = self.has_share_groups = is_kraft
         self._flags = [*([f"-Xmx{heap_mib}m"] if heap_mib else ["-Xmx1G", "-Xms1G"]), *_JVM_FLAGS]
         library = REPOSITORY / ".peers" / ("kafka-4" if is_kraft else "kafka")
         jar = next(library.glob("kafka_2.13-*.jar"), None)

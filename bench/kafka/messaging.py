@@ -34,10 +34,10 @@ _JVM_WARM_UPS = (
 def measure(bench: Bench) -> list[Section]:
     """Run the chosen cases. Those that need the same brokers share them."""
 
-    def setup(case: Case) -> tuple[int, bool]:
-        return case.brokers, case.protocol != "PLAINTEXT"
+    def setup(case: Case) -> tuple[int, bool, bool]:
+        return case.brokers, case.protocol != "PLAINTEXT", bool(case.workload.workers)
 
-    cases, sides = cases_named(bench.works), chosen_sides(bench)
+    cases, chosen = cases_named(bench.works), chosen_sides(bench)
     measured = []
     with ExitStack() as stack:
         names = {"java", *(case.client for case in cases)} - {"prepared", "encrypted"}
@@ -45,6 +45,10 @@ def measure(bench: Bench) -> list[Section]:
         runner = Runner(bench, clients)
         for _, group in groupby(sorted(cases, key=setup), key=setup):
             sharing = list(group)
+            sides = [side for side in chosen if side.has_share_groups or not sharing[0].workload.workers]
+            if not sides:
+                say(f"skipping {', '.join(case.name for case in sharing)}: these brokers have no share groups")
+                continue
             if len(sides) > 1 and not any(side.is_jvm for side in sides):
                 runner.warm_clients(sides[0], sharing)
             with ExitStack() as running:
@@ -64,6 +68,9 @@ class Runner:
     def warm_cluster(self, side: BrokerSide, case: Case) -> Iterator[BrokerCluster]:
         is_secured = case.protocol != "PLAINTEXT"
         settings = _SETTINGS + (self._security.broker_properties(side) if is_secured else "")
+        if case.workload.workers:
+            settings += f"share.coordinator.state.topic.replication.factor={case.brokers}\n"
+            settings += "share.coordinator.state.topic.min.isr=1\n"
         listeners = security.LISTENERS if is_secured else ()
         with running_cluster(self._bench, side, case.brokers, settings, listeners) as cluster:
             if is_secured:

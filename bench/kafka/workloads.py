@@ -22,6 +22,8 @@ class Workload:
     """Records per transaction."""
     one_per_partition: bool = False
     """Each producer sends one record to each partition, and waits for the response."""
+    workers: int = 0
+    """If not 0, each group is a share group of this size. With ``commit_sync``, it acknowledges explicitly."""
 
 
 WORKLOADS = {
@@ -41,6 +43,11 @@ WORKLOADS = {
     "thirty": Workload("30 producers, 6 partitions per request", 6, producers=30, groups=0, one_per_partition=True),
     "p1000": Workload("1,000 partitions, 10,000 records/s", 1000, 10_000),
     "c1000": Workload("1,000 producers, 2,000 records/s", 12, 2000, producers=1000),
+    "queue": Workload("share group of 8 workers, 2,000 records/s", 6, 2000, workers=8),
+    "queue-explicit": Workload(
+        "share group of 8 workers with `commitSync`, 2,000 records/s", 6, 2000, commit_sync=True, workers=8
+    ),
+    "queue-flat-out": Workload("share group of 4 workers, flat out", 6, workers=4),
 }
 _VARIANTS = {
     "cluster": "three brokers",
@@ -68,6 +75,8 @@ class Case:
             raise BenchError(f"{name}: +production includes +acl and +tls; take one of the three")
         if workload == "encrypted" and variants:
             raise BenchError(f"{name}: this load has no variants")
+        if "rdkafka" in variants and WORKLOADS[workload].workers:
+            raise BenchError(f"{name}: share groups run only with the Java client")
         if "rdkafka" in variants and not (WORKLOADS[workload].rate or WORKLOADS[workload].transaction):
             raise BenchError(f"{name}: librdkafka runs only the fixed rates and the transactions")
         if "prepared" in variants and name.removesuffix("+tls") != "thirty+prepared":
@@ -114,9 +123,10 @@ OTHERS = (
     *("light+cluster", "light+cluster+production"),
 )
 CORES = ("flat-out", "flat-out+tls", "zstd", "three-groups+tls", "encrypted", "thirty+tls", "thirty+prepared+tls")
+QUEUES = ("queue", "queue-explicit", "queue-flat-out")
 
 
 def cases_named(names: tuple[str, ...]) -> list[Case]:
-    """The cases of ``--works``, where ``headline``, ``others`` and ``cores`` stand for several. Without names: all."""
-    sets = {"headline": HEADLINE, "others": OTHERS, "cores": CORES}
+    """The cases of ``--works``, where the name of a set stands for its members. Without names: all sets."""
+    sets = {"headline": HEADLINE, "others": OTHERS, "cores": CORES, "queues": QUEUES}
     return list(dict.fromkeys(Case.named(member) for name in names or sets for member in sets.get(name, (name,))))

@@ -10,15 +10,19 @@ import java.util.List;
 import java.util.Map;
 import java.util.Properties;
 import java.util.Random;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.LockSupport;
 import org.HdrHistogram.ConcurrentHistogram;
 import org.HdrHistogram.Histogram;
+import org.apache.kafka.clients.consumer.AcknowledgeType;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
@@ -26,7 +30,7 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * Producers and consumer groups of Kafka's Java client. The process stays, so that its JVM stays warm.
+ * Producers, consumer groups and share groups of Kafka's Java client. The process stays, so its JVM stays warm.
  *
  * <p>Each line of standard input is one run, as name=value pairs: see bench/harness/client_load.py. The program prints
  * "begin" and "end" around the measured seconds, and then one line of figures. Any error ends the process.
@@ -36,6 +40,8 @@ public final class ClientLoad {
     private static final int MAX_PACED_THREADS = 2;
     private static final long TICK_NS = 1_000_000;
     private static final long LIMIT_S = 120;
+    private static final long SHARE_HEARTBEAT_S = 5;
+    private static final int MAX_QUEUED_RECORDS = 100_000;
 
     private final Map<String, String> options = new HashMap<>();
     private final Properties connection = new Properties();
@@ -44,6 +50,8 @@ public final class ClientLoad {
     private final AtomicLong received = new AtomicLong();
     private final AtomicLong duplicates = new AtomicLong();
     private final AtomicLong sequences = new AtomicLong();
+    private final Set<Integer> probedPartitions = ConcurrentHashMap.newKeySet();
+    private final Set<Thread> probedWorkers = ConcurrentHashMap.newKeySet();
     private final byte[] text = new byte[1 << 16];
     private volatile boolean producing = true;
     private volatile boolean consuming = true;
@@ -83,11 +91,15 @@ public final class ClientLoad {
 
     private void run() throws Exception {
         int groups = number("groups");
-        CountDownLatch assigned = new CountDownLatch(groups);
+        int workers = number("workers");
+        CountDownLatch assigned = new CountDownLatch(workers > 0 ? 0 : groups);
         List<Thread> consumerThreads = new ArrayList<>();
         for (int i = 0; i < groups; i++) {
             String group = options.get("name") + "-" + i;
-            consumerThreads.add(start(() -> consume(group, assigned)));
+            BitSet seen = new BitSet();
+            for (int member = 0; member < Math.max(workers, 1); member++) {
+                consumerThreads.add(start(workers > 0 ? () -> work(group, seen) : () -> consume(group, assigned)));
+            }
         }
         List<KafkaProducer<byte[], byte[]>> producers = new ArrayList<>();
         for (int i = 0; i < number("producers"); i++) {
@@ -96,15 +108,19 @@ public final class ClientLoad {
         if (!assigned.await(LIMIT_S, TimeUnit.SECONDS)) {
             throw new IllegalStateException("the consumers got no partitions");
         }
+        if (workers > 0) {
+            probe(producers.get(0), consumerThreads.size());
+        }
         System.gc(); // the young generation is large, so a run at a fixed rate has no pause of the client's own
         List<Thread> producerThreads = startProducing(producers);
         Thread.sleep(number("lead_in_ms"));
-        long before = acknowledged.get();
+        AtomicLong finished = workers > 0 ? received : acknowledged;
+        long before = finished.get();
         beginNs = System.nanoTime();
         System.out.println("begin");
         Thread.sleep(number("measure_ms"));
         endNs = System.nanoTime();
-        long records = acknowledged.get() - before;
+        long records = finished.get() - before;
         System.out.println("end");
         producing = false;
         join(producerThreads);
@@ -178,8 +194,11 @@ public final class ClientLoad {
     private void sendFlatOut(KafkaProducer<byte[], byte[]> producer) {
         int transaction = number("transaction");
         int fanOut = number("one_per_partition") > 0 ? number("partitions") : 0;
+        boolean isQueue = number("workers") > 0;
         while (producing) {
-            if (transaction > 0) {
+            if (isQueue && sequences.get() - received.get() > MAX_QUEUED_RECORDS) {
+                LockSupport.parkNanos(TICK_NS);
+            } else if (transaction > 0) {
                 producer.beginTransaction();
                 for (int i = 0; i < transaction; i++) {
                     send(producer, null, System.nanoTime());
@@ -235,10 +254,56 @@ public final class ClientLoad {
         }
     }
 
+    /**
+     * Sends records without a value until all workers and all partitions have delivered one, because a share consumer
+     * does not show its assignment. The first workers learn of the later ones only with their next heartbeat.
+     */
+    private void probe(KafkaProducer<byte[], byte[]> producer, int workers) throws InterruptedException {
+        int partitions = number("partitions");
+        long startNs = System.nanoTime();
+        for (long seconds = 0;
+                probedWorkers.size() < workers || probedPartitions.size() < partitions || seconds <= SHARE_HEARTBEAT_S;
+                seconds = TimeUnit.NANOSECONDS.toSeconds(System.nanoTime() - startNs)) {
+            if (seconds > LIMIT_S) {
+                throw new IllegalStateException("not all workers got records");
+            }
+            for (int partition = 0; partition < partitions; partition++) {
+                producer.send(new ProducerRecord<>(options.get("topic"), partition, null, null));
+            }
+            Thread.sleep(100);
+        }
+    }
+
+    private void work(String group, BitSet seen) {
+        boolean isExplicit = number("commit_sync") > 0;
+        Properties properties = (Properties) connection.clone();
+        properties.put("group.id", group);
+        properties.put("share.acknowledgement.mode", isExplicit ? "explicit" : "implicit");
+        var deserializer = new ByteArrayDeserializer();
+        try (var consumer = new KafkaShareConsumer<>(properties, deserializer, deserializer)) {
+            consumer.subscribe(List.of(options.get("topic")));
+            while (consuming) {
+                ConsumerRecords<byte[], byte[]> records = consumer.poll(Duration.ofMillis(100));
+                synchronized (seen) {
+                    count(records, seen);
+                }
+                if (isExplicit && !records.isEmpty()) {
+                    records.forEach(record -> consumer.acknowledge(record, AcknowledgeType.ACCEPT));
+                    consumer.commitSync().values().forEach(error -> error.ifPresent(ClientLoad::fail));
+                }
+            }
+        }
+    }
+
     private void count(ConsumerRecords<byte[], byte[]> records, BitSet seen) {
         long nowNs = System.nanoTime();
         int fresh = 0;
         for (ConsumerRecord<byte[], byte[]> record : records) {
+            if (record.value() == null) {
+                probedPartitions.add(record.partition());
+                probedWorkers.add(Thread.currentThread());
+                continue;
+            }
             ByteBuffer value = ByteBuffer.wrap(record.value());
             int sequence = value.getInt();
             long dueNs = value.getLong();

@@ -108,10 +108,14 @@ class GroupSettings:
     def __init__(self, config: GroupConfig, overrides: Callable[[str], Mapping[str, str]]) -> None:
         self._config = config
         self._overrides = overrides
+        self._default_limits = self._share_limits({})
 
     def number(self, group_id: str, key: str) -> int:
         """A setting that is a number."""
-        text = self._overrides(group_id).get(key)
+        return self._number(self._overrides(group_id), key)
+
+    def _number(self, overrides: Mapping[str, str], key: str) -> int:
+        text = overrides.get(key)
         return int(text) if text is not None else int(getattr(self._config, GROUP_KEYS[key].broker_key))
 
     def text(self, group_id: str, key: str) -> str:
@@ -121,9 +125,13 @@ class GroupSettings:
 
     def share_limits(self, group_id: str) -> Limits:
         """The limits of a share group in one partition."""
+        overrides = self._overrides(group_id)
+        return self._share_limits(overrides) if overrides else self._default_limits
+
+    def _share_limits(self, overrides: Mapping[str, str]) -> Limits:
         return Limits(
-            lock_ms=self.number(group_id, "share.record.lock.duration.ms"),
-            deliveries=self.number(group_id, "share.delivery.count.limit"),
-            window=self.number(group_id, "share.partition.max.record.locks"),
-            has_dead_letter_topic=bool(self.text(group_id, DEAD_LETTER_TOPIC)),
+            lock_ms=self._number(overrides, "share.record.lock.duration.ms"),
+            deliveries=self._number(overrides, "share.delivery.count.limit"),
+            window=self._number(overrides, "share.partition.max.record.locks"),
+            has_dead_letter_topic=bool(overrides.get(DEAD_LETTER_TOPIC)),
         )

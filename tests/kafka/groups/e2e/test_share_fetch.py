@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -26,7 +28,7 @@ from corral.kafka.records.compression import Codec
 from corral.kafka.server.coordinators.share_state_store import ShareStateStore
 from tests.support.kafka.batch_requests import request_of
 from tests.support.kafka.odd_batches import packed, record
-from tests.support.kafka.running_broker import KafkaConnection, running_broker
+from tests.support.kafka.running_broker import KafkaConnection, running_broker, values_of
 from tests.support.kafka.share_worker import Worker, acquired
 
 pytestmark = pytest.mark.virtual_time
@@ -172,3 +174,54 @@ async def test_a_new_group_gets_what_arrives_after_its_first_fetch(
         else:
             ShareStateStore.read(*held)
         assert acquired(await worker.fetch(1 + fails, max_wait_ms=30_000)) == [(1, 1, 1)]
+
+
+@asynccontextmanager
+async def two_workers(directory: Path, settings: dict[str, str]) -> AsyncIterator[tuple[Worker, Worker]]:
+    """Members whose sessions are at epoch 1, of a group that begins at the start of an empty topic."""
+    small = {"offsets_topic_num_partitions": 1, "share_coordinator_state_topic_num_partitions": 1}
+    async with (
+        running_broker(directory, **small) as services,
+        await KafkaConnection.open(services) as client,
+        await KafkaConnection.open(services) as other,
+    ):
+        await client.create_topic("t")
+        await services.broker.member.entity_configs.write("groups/g", settings)
+        join = ShareGroupHeartbeatRequest(group_id="g", member_id="a", subscribed_topic_names=["t"])
+        await client.ask(FindCoordinatorRequest(key="g"), 1)
+        topic_id = services.broker.metadata.topic_id("t")
+        workers = Worker(client, "a", topic_id), Worker(other, "b", topic_id)
+        async with asyncio.timeout(60):
+            while (await client.ask(join, 1)).error_code:  # until the coordinator is ready
+                await asyncio.sleep(0.01)
+            for worker in workers:
+                while (await worker.fetch(0, max_wait_ms=1000)).responses:  # until the state of the group can be read
+                    await asyncio.sleep(0.01)
+        yield workers
+
+
+async def test_a_waiting_member_gets_records_when_the_window_moves(tmp_path: Path) -> None:
+    async with two_workers(tmp_path, {"share.partition.max.record.locks": "100"}) as (one, other):
+        await one.client.produce("t", *[b"early"] * 100)
+        assert acquired(await one.fetch(1)) == [(0, 99, 1)]
+        await one.client.produce("t", b"late")
+        waiting = asyncio.ensure_future(other.fetch(1, max_wait_ms=15_000))
+        await one.accept(2, 50, 99)
+        await asyncio.sleep(1)
+        assert not waiting.done()
+        await one.accept(3, 0, 49)
+        assert acquired(await waiting) == [(100, 100, 1)]
+
+
+async def test_a_backlog_comes_in_whole_batches_whatever_the_size_of_its_records(tmp_path: Path) -> None:
+    """The broker estimates how much to read from the records before. Here they grow, shrink and stay the same."""
+    async with two_workers(tmp_path, {}) as (worker, _):
+        values = [b"%*d" % (size, number) for size in (10, 150, 150, 10, 80, 80) for number in range(600)]
+        for first in range(0, len(values), 150):
+            await worker.client.produce("t", *values[first : first + 150])
+        for step, first in enumerate(range(0, len(values), 600)):
+            response = await worker.fetch(2 * step + 1)
+            assert acquired(response) == [(first, first + 449, 1), (first + 450, first + 599, 1)]
+            assert values_of(response.responses[0].partitions[0]) == list(enumerate(values))[first : first + 600]
+            accepted = await worker.accept(2 * step + 2, first, first + 599)
+            assert accepted.responses[0].partitions[0].error_code == ErrorCode.NONE

@@ -27,6 +27,14 @@ class OffsetRanges(Generic[V]):
     def put(self, first: int, last: int, value: V) -> None:
         """Give the offsets from ``first`` to ``last`` a value."""
         firsts, lasts, values = self._firsts, self._lasts, self._values
+        if not lasts or lasts[-1] < first:
+            if lasts and lasts[-1] == first - 1 and values[-1] == value:
+                lasts[-1] = last
+            else:
+                firsts.append(first)
+                lasts.append(last)
+                values.append(value)
+            return
         start = bisect_left(lasts, first)
         end = bisect_right(firsts, last)
         new = [(first, last, value)]
@@ -68,6 +76,10 @@ class OffsetRanges(Generic[V]):
             yield first, end, self._values[index]
             first = end + 1
             index += 1
+
+    def first(self) -> tuple[int, int, V] | None:
+        """The range with the lowest offsets."""
+        return (self._firsts[0], self._lasts[0], self._values[0]) if self._firsts else None
 
     def drop_before(self, offset: int) -> None:
         """Forget the values of the offsets below ``offset``."""

@@ -32,6 +32,10 @@ class RecordState(enum.IntEnum):
     ARCHIVED = 4
 
 
+# Looking a member up in its class takes several times as long as looking up a global.
+_AVAILABLE: Final = RecordState.AVAILABLE
+_ACQUIRED: Final = RecordState.ACQUIRED
+_ACKNOWLEDGED: Final = RecordState.ACKNOWLEDGED
 _FINISHED: Final = (RecordState.ACKNOWLEDGED, RecordState.ARCHIVED)
 
 
@@ -126,10 +130,14 @@ class SharePartition:
 
     def next_offset(self) -> int | None:
         """The first offset that a member can acquire, if the log has it; None if too many records are in flight."""
-        if self.start_offset < self.end_offset:
-            for first, _, delivery in self._states.between(self.start_offset, self.end_offset - 1):
-                if delivery is None or delivery.state is RecordState.AVAILABLE:
-                    return first
+        position = self.start_offset
+        if position < self.end_offset:
+            for first, last, delivery in self._states:
+                if first > position or delivery.state is _AVAILABLE:
+                    break
+                position = last + 1
+            if position < self.end_offset:
+                return position
         return self.end_offset if self.end_offset - self.start_offset < self.limits.window else None
 
     def acquire(
@@ -151,6 +159,7 @@ class SharePartition:
         acquired: list[AcquiredRecords] = []
         count = 0
         is_full = False
+        suspicious_from, locked_until_ms = self._suspicious_from, now_ms + self.limits.lock_ms
         for batch in batches:
             if position is None or is_full or count >= count_max:
                 break
@@ -169,16 +178,15 @@ class SharePartition:
                 self._archive_available(first, upper)
                 continue
             for start, end, deliveries in self._available(first, upper):
-                size = self._delivery_size(end - start + 1, deliveries)
-                is_suspicious = deliveries >= self._suspicious_from
+                is_suspicious = deliveries >= suspicious_from
+                size = self._suspicious_size(end - start + 1, deliveries) if is_suspicious else end - start + 1
                 if is_suspicious and acquired:
                     count = count_max
                     break
                 if is_strict:
                     size = min(size, count_max - count)
                 last = start + size - 1
-                delivery = _Delivery(RecordState.ACQUIRED, deliveries + 1, member_id, now_ms + self.limits.lock_ms)
-                self._put(start, last, delivery)
+                self._put(start, last, _Delivery(_ACQUIRED, deliveries + 1, member_id, locked_until_ms))
                 self._add_piece(acquired, AcquiredRecords(start, last, deliveries + 1), piece_max)
                 count = count_max if is_suspicious else count + size
                 if count >= count_max and (is_strict or is_suspicious):
@@ -188,6 +196,8 @@ class SharePartition:
 
     def _available(self, first: int, last: int) -> list[tuple[int, int, int]]:
         """The available ranges between two offsets, and how often each was delivered."""
+        if self.end_offset <= first <= last:
+            return [(first, last, 0)]
         return [
             (start, end, delivery.deliveries if delivery else 0)
             for start, end, delivery in self._states.between(first, last)
@@ -199,10 +209,8 @@ class SharePartition:
         """After this many failed deliveries, records are delivered with fewer neighbours."""
         return max(self.limits.deliveries // 2, 2)
 
-    def _delivery_size(self, size: int, deliveries: int) -> int:
+    def _suspicious_size(self, size: int, deliveries: int) -> int:
         """One bad record makes its neighbours fail, too: halve their number each time, and end with single records."""
-        if deliveries < self._suspicious_from:
-            return size
         return 1 if deliveries >= self.limits.deliveries - 1 else max(size // 2, 1)
 
     @staticmethod
@@ -211,7 +219,7 @@ class SharePartition:
             before = acquired[-1]
             is_next = before.last + 1 == piece.first and before.deliveries == piece.deliveries
             if is_next and piece.last - before.first < piece_max:
-                acquired[-1] = before._replace(last=piece.last)
+                acquired[-1] = AcquiredRecords(before.first, piece.last, piece.deliveries)
                 return
         acquired.append(piece)
 
@@ -227,6 +235,8 @@ class SharePartition:
 
     def acknowledge(self, member_id: str, acknowledgements: Sequence[Acknowledgement], now_ms: int) -> list[StateBatch]:
         """Take over what a member says about its records. Returns what must be stored. Raises RequestError."""
+        if len(acknowledgements) == 1 and (accepted := self._accept_oldest(member_id, acknowledgements[0])):
+            return [accepted]
         end = -1
         for acknowledgement in acknowledgements:
             self._check(member_id, acknowledgement, end)
@@ -238,6 +248,20 @@ class SharePartition:
                     changes += self._finish(max(first, self.start_offset), last, kind, now_ms)
         self._move_start()
         return changes
+
+    def _accept_oldest(self, member_id: str, acknowledgement: Acknowledgement) -> StateBatch | None:
+        """A shortcut for the usual case, in which a member accepts the range at the start. None in any other case."""
+        first, last, types = acknowledgement
+        oldest = self._states.first()
+        if oldest is None or first != self.start_offset or len(types) != 1 or types[0] != _ACCEPT:
+            return None
+        start, end, delivery = oldest
+        if start != first or end != last or delivery.state is not _ACQUIRED or delivery.member_id != member_id:
+            return None
+        self.start_offset = last + 1
+        self._states.drop_before(last + 1)
+        self._move_start()
+        return StateBatch(first, last, _ACKNOWLEDGED, delivery.deliveries)
 
     def _check(self, member_id: str, acknowledgement: Acknowledgement, end: int) -> None:
         first, last, types = acknowledgement
@@ -332,6 +356,9 @@ class SharePartition:
 
     def _move_start(self) -> None:
         """Everything that is finished at the start leaves the window."""
+        oldest = self._states.first()
+        if oldest is None or oldest[2].state not in _FINISHED:
+            return
         start = self.start_offset
         for first, last, delivery in self._states:
             if first != start or delivery.state not in _FINISHED:
@@ -344,6 +371,7 @@ class SharePartition:
 
 
 _TYPES: Final = frozenset(AcknowledgeType)
+_ACCEPT: Final = AcknowledgeType.ACCEPT
 
 
 def _by_type(acknowledgement: Acknowledgement) -> Iterator[tuple[int, int, int]]:

@@ -18,14 +18,17 @@ from corral.kafka.groups.share.partition import (
 )
 from corral.kafka.groups.share.state import ShareKey, ShareState
 from corral.kafka.log.errors import OffsetOutOfRangeError
+from corral.kafka.log.results import Slice
 from corral.kafka.protocol.errors import ErrorCode, RequestError
-from corral.kafka.records.batch import BatchHeader
+from corral.kafka.records.batch import CONTROL, HEADER, HEADER_BYTES, TRANSACTIONAL, BatchHeader, make_header
 from corral.kafka.replication.partition import Partition, Watcher
 from corral.system.errors import StorageError
 from corral.system.timers import Timers
 
 _PIECE_BYTES: Final = 1 << 20
 """At most this much of a partition is read at once, so that other clients are not kept waiting."""
+_SPARE_BYTES: Final = 32 << 10
+"""Added to the estimated size of the records that a member wants, because the last batch can reach beyond them."""
 _READS_MAX: Final = 4
 """How often a request reads on when it found only batches without visible records."""
 _READ_COMMITTED: Final = 1
@@ -47,6 +50,11 @@ class FetchLimits(NamedTuple):
     is_strict: bool = False
     """Whether ``records_max`` counts even if it cuts a record batch."""
     piece_max: int = 500
+
+
+_NOTHING: Final = Fetched()
+_Headers = list[tuple[int, BatchHeader]]
+"""Position and header of each batch."""
 
 
 class StateStore(Protocol):
@@ -99,6 +107,8 @@ class ShareReader:
         self._states = states
         self._timers = timers
         self._isolation_level = 0
+        self._record_bytes = 0
+        """The mean size of the records that were fetched last."""
         self._watchers: dict[Watcher, None] = {}
         self._unstored: list[StateBatch] = []
         self._waiting: list[Callable[[ErrorCode], None]] = []
@@ -109,6 +119,15 @@ class ShareReader:
     def is_ready(self) -> bool:
         """Whether the state is known. Before that nothing may be delivered."""
         return self._state_epoch >= 0 and not self.error
+
+    @property
+    def is_drained(self) -> bool:
+        """Whether :meth:`fetch` would certainly find nothing and change nothing."""
+        records, partition = self.records, self.partition
+        if partition.start_offset > records.start_offset:
+            return False
+        offset = records.next_offset()
+        return offset is None or offset >= partition.visible_end(self._isolation_level)
 
     def begin(self, state: ShareState, isolation_level: int) -> None:
         """Go on where the group has stopped."""
@@ -149,7 +168,7 @@ class ShareReader:
     def fetch(self, member_id: str, limits: FetchLimits, now_ms: int) -> Fetched:
         """Acquire available records for a member."""
         if not self.is_ready:
-            return Fetched()
+            return _NOTHING
         try:
             for _ in range(_READS_MAX):
                 fetched = self._read(member_id, limits, now_ms)
@@ -157,7 +176,7 @@ class ShareReader:
                     return fetched
         except (StorageError, OSError):
             return Fetched(error=ErrorCode.KAFKA_STORAGE_ERROR)
-        return Fetched()
+        return _NOTHING
 
     def _read(self, member_id: str, limits: FetchLimits, now_ms: int) -> Fetched | None:
         """One piece of the log. None if it had batches, but no record for the member."""
@@ -165,14 +184,18 @@ class ShareReader:
         offset = self.records.next_offset()
         upper = self.partition.visible_end(self._isolation_level)
         if offset is None or offset >= upper:
-            return Fetched()
+            return _NOTHING
         try:
-            data = self._read_log(offset, min(limits.bytes_max, _PIECE_BYTES), upper)
+            found = self.partition.read(offset, min(limits.bytes_max, _PIECE_BYTES), upper, at_least_one=True)
         except OffsetOutOfRangeError:
-            return Fetched()
+            return _NOTHING
+        if offset < self.records.end_offset:
+            # Among records that were delivered before, the headers do not show how many are available.
+            data, headers = _read_all(found)
+        else:
+            data, headers = self._read_new(found, offset, limits.records_max)
         if not data:
-            return Fetched()
-        headers = _headers(data)
+            return _NOTHING
         batches = self._visible(headers)
         acquired = self.records.acquire(
             member_id, batches, limits.records_max, now_ms, is_strict=limits.is_strict, piece_max=limits.piece_max
@@ -180,21 +203,38 @@ class ShareReader:
         if not acquired:
             return None
         self._watch_locks()
-        first, last = acquired[0].first, acquired[-1].last
-        needed = [
-            position for position, header in headers if header.last_offset >= first and header.base_offset <= last
-        ]
-        end = needed[-1] + BatchHeader.at(data, needed[-1]).size
-        return Fetched(data[needed[0] : end], acquired)
+        first, last = 0, len(batches) - 1
+        while batches[first].last < acquired[0].first:
+            first += 1
+        while batches[last].first > acquired[-1].last:
+            last -= 1
+        position, header = headers[last]
+        data = data[headers[first][0] : position + header.size]
+        self._record_bytes = len(data) // (batches[last].last - batches[first].first + 1) + 1
+        return Fetched(data, acquired)
 
-    def _read_log(self, offset: int, bytes_max: int, upper: int) -> bytes:
-        found = self.partition.read(offset, bytes_max, upper, at_least_one=True)
-        return b"" if found.file is None else found.file.read(found.position, found.size)
+    def _read_new(self, found: Slice, offset: int, count: int) -> tuple[bytes, _Headers]:
+        """Like :func:`_read_all`, but it may end once there are ``count`` visible records from ``offset`` on."""
+        size = count * self._record_bytes + _SPARE_BYTES
+        if found.file is not None and size < found.size:
+            data, headers, position = found.file.read(found.position, size), [], 0
+            maybe_invisible = CONTROL | TRANSACTIONAL if self._isolation_level == _READ_COMMITTED else CONTROL
+            while position + HEADER_BYTES <= size:
+                header = make_header(HEADER.unpack_from(data, position))
+                headers.append((position, header))
+                position += max(header.size, HEADER_BYTES)
+                if not header.attributes & maybe_invisible:
+                    count -= header.last_offset + 1 - max(header.base_offset, offset)
+                if count <= 0 and position <= size:
+                    return data, headers
+        return _read_all(found)
 
-    def _visible(self, headers: list[tuple[int, BatchHeader]]) -> list[LogBatch]:
+    def _visible(self, headers: _Headers) -> list[LogBatch]:
         """The offsets of the batches, and whether members may see their records."""
+        if self._isolation_level != _READ_COMMITTED:
+            return [LogBatch(header.base_offset, header.last_offset, not header.is_control) for _, header in headers]
         aborted: list[tuple[int, int]] = []
-        if self._isolation_level == _READ_COMMITTED and any(header.is_transactional for _, header in headers):
+        if any(header.is_transactional for _, header in headers):
             aborted = self.partition.aborted_transactions(headers[0][1].base_offset, headers[-1][1].last_offset)
             aborted.sort(key=lambda transaction: transaction[1], reverse=True)
         aborting: set[int] = set()
@@ -241,8 +281,9 @@ class ShareReader:
             self._write()
         if any(change.state is RecordState.ARCHIVING for change in changes):
             self._start_dead_letters()
-        # Records are available again, or the window has room for new ones.
-        self.notify()
+        if self._watchers and not self.is_drained:
+            # Records are available again, or the window has room for new ones.
+            self.notify()
 
     def _write(self) -> None:
         """Write what has changed. One write follows the other, so that a repeated one cannot undo the next."""
@@ -292,8 +333,9 @@ class ShareReader:
 
     def read_batches(self, offset: int) -> tuple[bytes, int]:
         """Batches from an offset on, and the offset after them. Raises as :meth:`Partition.read`."""
-        data = self._read_log(offset, _PIECE_BYTES, self.partition.high_watermark)
-        return data, _headers(data)[-1][1].last_offset + 1 if data else offset
+        found = self.partition.read(offset, _PIECE_BYTES, self.partition.high_watermark, at_least_one=True)
+        data, headers = _read_all(found)
+        return data, headers[-1][1].last_offset + 1 if data else offset
 
     def archive(self, offsets: Sequence[int]) -> None:
         """The dead letter topic has these records."""
@@ -449,21 +491,22 @@ class ShareReaders:
 
 def _for_member(error: ErrorCode) -> ErrorCode:
     """Why an acknowledgement could not be stored, as members know it."""
+    if not error:
+        return error
     is_fenced = error in (ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.FENCED_STATE_EPOCH)
-    if is_fenced:
-        return ErrorCode.NOT_LEADER_OR_FOLLOWER
-    return ErrorCode.COORDINATOR_NOT_AVAILABLE if error else ErrorCode.NONE
+    return ErrorCode.NOT_LEADER_OR_FOLLOWER if is_fenced else ErrorCode.COORDINATOR_NOT_AVAILABLE
 
 
-def _headers(data: bytes) -> list[tuple[int, BatchHeader]]:
-    """Position and header of each batch."""
+def _read_all(found: Slice) -> tuple[bytes, _Headers]:
+    """The batches of a slice of the log, and their headers."""
+    data = b"" if found.file is None else found.file.read(found.position, found.size)
     headers = []
     position = 0
     while position < len(data):
         header = BatchHeader.at(data, position)
         headers.append((position, header))
         position += header.size
-    return headers
+    return data, headers
 
 
 def _ignore(error: ErrorCode) -> None:

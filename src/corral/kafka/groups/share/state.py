@@ -18,7 +18,7 @@ from corral.kafka.groups.share.stored import ShareSnapshotKey, ShareSnapshotValu
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.share_state import StateBatch as SentBatch
 from corral.kafka.records.batch import BatchHeader, Record
-from corral.kafka.replication.coordinators import java_hash
+from corral.kafka.replication.coordinators import coordinator_partition
 from corral.kafka.replication.journal import Journal
 
 SHARE_STATE_TOPIC: Final = "__share_group_state"
@@ -55,6 +55,8 @@ class ShareState:
         self.update_count = 0
         self.unconfirmed: object | None = None
         """Stands for the last write until it is replicated. Until then, the next coordinator may know less."""
+        self.update_key = b""
+        """The encoded key of the updates, once one was written."""
         self._batches: OffsetRanges[tuple[RecordState, int]] = OffsetRanges()
 
     @property
@@ -71,7 +73,8 @@ class ShareState:
         """Take over an update."""
         self.start_offset = max(start_offset, self.start_offset)
         for change in changes:
-            self._batches.put(change.first, change.last, (change.state, change.deliveries))
+            if change.last >= self.start_offset:
+                self._batches.put(change.first, change.last, (change.state, change.deliveries))
         self._batches.drop_before(self.start_offset)
 
 
@@ -141,7 +144,9 @@ class ShareStates:
 
     def error_for(self, key: ShareKey) -> ErrorCode:
         """Whether this broker can read and write a state now."""
-        partition = self.partition_of(key)
+        return self._error_in(self.partition_of(key))
+
+    def _error_in(self, partition: int) -> ErrorCode:
         if partition not in self._shards:
             return ErrorCode.NOT_COORDINATOR
         return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if partition in self._loading else ErrorCode.NONE
@@ -149,7 +154,7 @@ class ShareStates:
     def partition_of(self, key: ShareKey) -> int:
         """The partition of ``__share_group_state`` that keeps a state; -1 if the topic does not exist yet."""
         count = self._topics.partition_count(SHARE_STATE_TOPIC)
-        return java_hash(str(key)) % count if count else -1
+        return coordinator_partition(str(key), count) if count else -1
 
     def find(self, key: ShareKey) -> ShareState | None:
         """The state of a partition, if the group has one."""
@@ -190,7 +195,9 @@ class ShareStates:
             done(error, state)
             return
         state.leader_epoch = leader_epoch
-        self._write_update(key, state, state.start_offset, (), lambda code: done(code, None if code else state))
+        self._write_update(
+            self.partition_of(key), key, state, state.start_offset, (), lambda code: done(code, None if code else state)
+        )
 
     def write(
         self,
@@ -204,8 +211,9 @@ class ShareStates:
 
         ``epochs`` are those of the state and of the partition's leader, as the writer knows them.
         """
-        error = self.error_for(key)
-        state = None if error else self.find(key)
+        partition = self.partition_of(key)
+        error = self._error_in(partition)
+        state = None if error else self._shards[partition].get(key)
         state_epoch, leader_epoch = epochs
         if state is None or state_epoch < state.state_epoch:
             done(error or ErrorCode.FENCED_STATE_EPOCH)
@@ -213,10 +221,11 @@ class ShareStates:
             done(ErrorCode.FENCED_LEADER_EPOCH)
         else:
             state.leader_epoch = leader_epoch
-            self._write_update(key, state, start_offset, changes, done)
+            self._write_update(partition, key, state, start_offset, changes, done)
 
     def _write_update(
         self,
+        partition: int,
         key: ShareKey,
         state: ShareState,
         start_offset: int,
@@ -234,8 +243,9 @@ class ShareStates:
             start_offset=start_offset,
             state_batches=encode_batches(changes),
         )
-        self._append(key, ShareUpdateKey.API_KEY, b"\0\0" + value.encode(0), state, done)
-        self._delete_old(self.partition_of(key))
+        state.update_key = state.update_key or _encode_key(key, ShareUpdateKey.API_KEY)
+        self._append(partition, state.update_key, b"\0\0" + value.encode(0), state, done)
+        self._delete_old(partition)
 
     def _delete_old(self, partition: int) -> None:
         """Keep a partition short: everything before the oldest snapshot can go, and that one is replaced."""
@@ -251,7 +261,8 @@ class ShareStates:
 
     def _write_snapshot(self, key: ShareKey, state: ShareState, done: Callable[[ErrorCode], None]) -> None:
         state.snapshot_epoch += 1
-        offset = self._journal.end_offset(self.partition_of(key))
+        partition = self.partition_of(key)
+        offset = self._journal.end_offset(partition)
         state.update_count = 0
         now_ms = self._wall_ms()
         value = ShareSnapshotValue(
@@ -269,7 +280,7 @@ class ShareStates:
                 state.snapshot_offset = offset
             done(error)
 
-        self._append(key, ShareSnapshotKey.API_KEY, b"\0\0" + value.encode(0), state, written)
+        self._append(partition, _encode_key(key, ShareSnapshotKey.API_KEY), b"\0\0" + value.encode(0), state, written)
 
     def delete(self, key: ShareKey, done: Callable[[ErrorCode], None]) -> None:
         """Forget a state."""
@@ -281,13 +292,11 @@ class ShareStates:
         if state is None:
             done(ErrorCode.NONE)
         else:
-            self._append(key, ShareSnapshotKey.API_KEY, None, state, done)
+            self._append(self.partition_of(key), _encode_key(key, ShareSnapshotKey.API_KEY), None, state, done)
 
     def _append(
-        self, key: ShareKey, kind: int, value: bytes | None, state: ShareState, done: Callable[[ErrorCode], None]
+        self, partition: int, key: bytes, value: bytes | None, state: ShareState, done: Callable[[ErrorCode], None]
     ) -> None:
-        fields = ShareSnapshotKey(group_id=key.group_id, topic_id=key.topic_id, partition=key.partition)
-        encoded = kind.to_bytes(_INT16_BYTES, "big") + fields.encode(0)
         write = state.unconfirmed = object()
 
         def written(error: ErrorCode) -> None:
@@ -298,7 +307,12 @@ class ShareStates:
                 state.unconfirmed = None
             done(error)
 
-        self._journal.append(self.partition_of(key), [(encoded, value)], written)
+        self._journal.append(partition, [(key, value)], written)
+
+
+def _encode_key(key: ShareKey, kind: int) -> bytes:
+    fields = ShareSnapshotKey(group_id=key.group_id, topic_id=key.topic_id, partition=key.partition)
+    return kind.to_bytes(_INT16_BYTES, "big") + fields.encode(0)
 
 
 def _ignore(error: ErrorCode) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from corral.kafka.groups.share.state import ShareKey, ShareState, ShareStates, encode_batches, read_batches
@@ -84,16 +85,15 @@ class ShareStateStore:
         done: Callable[[ErrorCode], None],
     ) -> None:
         """See :meth:`ShareStates.write`."""
-        partition = share_state.WritePartition(
-            partition=key.partition,
-            state_epoch=epochs[0],
-            leader_epoch=epochs[1],
-            start_offset=start_offset,
-            state_batches=encode_batches(changes),
-        )
-        topic = share_state.WriteTopic(topic_id=key.topic_id, partitions=[partition])
-        request = share_state.WriteShareGroupStateRequest(group_id=key.group_id, topics=[topic])
-        self._ask(key, request, lambda error, _: done(error))
+
+        def attempt(answered: OnResult) -> None:
+            if self._coordinator(key) == self._node_id:
+                # Each acknowledgement comes here, so it is worth saving the request and the response.
+                self._states.write(key, epochs, start_offset, changes, lambda error: answered(error, None))
+            else:
+                self._ask_once(key, _update(key, epochs, start_offset, changes), answered)
+
+        self._retry(attempt, lambda error, _: done(error), self._loop.time())
 
     # What administrators ask
 
@@ -133,32 +133,50 @@ class ShareStateStore:
 
     def _ask(self, key: ShareKey, request: Message, done: OnResult) -> None:
         """Ask the broker that keeps a state, again and again while it is being replaced."""
-        loop = self._loop
-        give_up_at = loop.time() + timeouts.change_s()
-        backoff = Backoff(_RETRY_S, _RETRY_MAX_S)
+        self._retry(partial(self._ask_once, key, request), done, self._loop.time())
 
-        def attempt() -> None:
-            if not self._is_closed:
-                self._ask_once(key, request, answered)
+    def _retry(
+        self, attempt: Callable[[OnResult], None], done: OnResult, begun_s: float, backoff: Backoff | None = None
+    ) -> None:
+        """Make an attempt, and repeat it after transient errors. ``begun_s`` is the loop's time of the first one."""
 
-        def answered(response: Message | None) -> None:
-            result = _result_of(response, key)
-            error = ErrorCode.NETWORK_EXCEPTION if result is None else ErrorCode(result.error_code)
-            if error in _TRANSIENT and loop.time() < give_up_at:
-                loop.call_later(backoff.next(), attempt)
+        def answered(error: ErrorCode, result: Any) -> None:
+            if error in _TRANSIENT and self._loop.time() < begun_s + timeouts.change_s():
+                pauses = backoff or Backoff(_RETRY_S, _RETRY_MAX_S)
+                self._loop.call_later(pauses.next(), self._retry, attempt, done, begun_s, pauses)
             else:
                 done(error, None if error else result)
 
-        attempt()
+        if not self._is_closed:
+            attempt(answered)
 
-    def _ask_once(self, key: ShareKey, request: Message, answered: Callable[[Message | None], None]) -> None:
-        coordinator = self._metadata.leader(SHARE_GROUPS, self._states.partition_of(key))
+    def _ask_once(self, key: ShareKey, request: Message, done: OnResult) -> None:
+        def answered(response: Message | None) -> None:
+            result = _result_of(response, key)
+            done(ErrorCode.NETWORK_EXCEPTION if result is None else ErrorCode(result.error_code), result)
+
+        coordinator = self._coordinator(key)
         if coordinator == self._node_id:
             handle_state_request(self._states, request, answered)
         elif coordinator < 0:
             answered(None)
         else:
             self._requests.send(coordinator, key, request, answered, kind=(type(request), key.group_id))
+
+    def _coordinator(self, key: ShareKey) -> int:
+        return self._metadata.leader(SHARE_GROUPS, self._states.partition_of(key))
+
+
+def _update(key: ShareKey, epochs: tuple[int, int], start_offset: int, changes: Sequence[StateBatch]) -> Message:
+    partition = share_state.WritePartition(
+        partition=key.partition,
+        state_epoch=epochs[0],
+        leader_epoch=epochs[1],
+        start_offset=start_offset,
+        state_batches=encode_batches(changes),
+    )
+    topic = share_state.WriteTopic(topic_id=key.topic_id, partitions=[partition])
+    return share_state.WriteShareGroupStateRequest(group_id=key.group_id, topics=[topic])
 
 
 def _beginning(key: ShareKey, state_epoch: int, start_offset: int) -> Message:

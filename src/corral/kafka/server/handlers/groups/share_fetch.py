@@ -46,6 +46,7 @@ _RESPONSE_BYTES: Final = 1 << 20
 """A response is in memory until the member has read it. So it takes no further batch once it has this size."""
 
 Result = tuple[ErrorCode, str | None]
+_RENEW: Final = AcknowledgeType.RENEW
 _MAY_RENEW: Final = "share.renew.acknowledge.enable"
 
 
@@ -75,11 +76,11 @@ class ShareFetchHandlers:
             return
         lock_ms = share.settings.share_limits(session.group_id).lock_ms
         results = _Results(self.metadata, request)
-        for partition, result in (
-            await self._acknowledge(request, session, acknowledged, is_renewal=message.is_renew_ack)
-        ).items():
-            found = results.of(partition)
-            found.acknowledge_error_code, found.acknowledge_error_message = result
+        if acknowledged:
+            stored = await self._acknowledge(request, session, acknowledged, is_renewal=message.is_renew_ack)
+            for partition, result in stored.items():
+                found = results.of(partition)
+                found.acknowledge_error_code, found.acknowledge_error_message = result
         if epoch == CLOSE:
             share.sessions.close(session)
             share.release(session)
@@ -101,17 +102,17 @@ class ShareFetchHandlers:
     ) -> dict[TopicIdPartition, Result]:
         """Take over acknowledgements. Returns the result of each partition when all are stored."""
         results: dict[TopicIdPartition, Result] = {}
-        is_stored = asyncio.Event()
+        is_stored: asyncio.Event | None = None
         now_ms = self.clock.monotonic_ms()
         for key, batches in acknowledged.items():
 
             def done(error: ErrorCode, text: str | None, key: TopicIdPartition = key) -> None:
                 results[key] = (error, text)
-                if len(results) == len(acknowledged):
+                if is_stored is not None and len(results) == len(acknowledged):
                     is_stored.set()
 
             reader = self._open(request, session, key)
-            renews = any(AcknowledgeType.RENEW in batch.types for batch in batches)
+            renews = any(_RENEW in batch.types for batch in batches)
             if not isinstance(reader, ShareReader):
                 done(reader, None)
             elif renews and not is_renewal:
@@ -120,7 +121,8 @@ class ShareFetchHandlers:
                 done(ErrorCode.INVALID_RECORD_STATE, f"the group does not allow renewing locks: {_MAY_RENEW}=false")
             else:
                 reader.acknowledge(session.member_id, batches, now_ms, done)
-        if acknowledged:
+        if len(results) < len(acknowledged):
+            is_stored = asyncio.Event()
             await is_stored.wait()
         return results
 
@@ -139,25 +141,26 @@ class ShareFetchHandlers:
         self, request: Request, session: ShareSession, message: ShareFetchRequest, results: _Results
     ) -> None:
         """Acquire records from the partitions of a session; wait for some if there are none."""
-        changes = _Changes(session)
-        deadline = self.loop.time() + message.max_wait_ms / 1000
+        changes = _Changes(session, self.loop, message.max_wait_ms)
         bytes_left, records_left = min(message.max_bytes, _RESPONSE_BYTES), message.max_records
         is_strict, reads = message.share_acquire_mode == _STRICT, ColdReads(bytes_left)
         try:
             while bytes_left > 0 and records_left > 0 and not session.is_closed and not results.throttle_ms:
                 if not changes.due:
-                    if not results.are_empty:
+                    if changes.is_time_over or not results.are_empty:
                         return
-                    await changes.wait(deadline)
+                    await changes.wait()
                     continue
                 partition, _ = changes.due.popitem(last=False)
                 if partition not in session.partitions:
                     continue
                 reader = self._open(request, session, partition)
                 if not isinstance(reader, ShareReader):
-                    results.of(partition).error_code = reader
+                    results.fail(partition, reader)
                     continue
                 changes.watch(reader, partition)
+                if not self.throttling.is_active and reader.is_drained:
+                    continue
                 limits = FetchLimits(bytes_left, records_left, is_strict, max(message.batch_size, 1))
                 try:
                     fetched, results.throttle_ms = reads.attempt(
@@ -172,15 +175,13 @@ class ShareFetchHandlers:
                     changes.due.move_to_end(partition, last=False)
                     continue
                 if fetched.error:
-                    results.of(partition).error_code = fetched.error
+                    results.fail(partition, fetched.error)
                 if fetched.acquired:
                     results.add(partition, fetched.records, fetched.acquired)
                     changes.due.pop(partition, None)
                     session.serve_later(partition)
                     bytes_left -= len(fetched.records)
                     records_left -= sum(piece.last - piece.first + 1 for piece in fetched.acquired)
-        except TimeoutError:
-            return
         finally:
             changes.close()
 
@@ -267,9 +268,15 @@ def _update(session: ShareSession, message: ShareFetchRequest) -> None:
 class _Changes:
     """The partitions that a request has to look at: first all, then those that change while it waits."""
 
-    def __init__(self, session: ShareSession) -> None:
+    __slots__ = ("_deadline", "_loop", "_timer", "_waiter", "_watchers", "due", "is_time_over")
+
+    def __init__(self, session: ShareSession, loop: asyncio.AbstractEventLoop, max_wait_ms: int) -> None:
         self.due: OrderedDict[TopicIdPartition, None] = OrderedDict.fromkeys(session.partitions)
-        self.event = asyncio.Event()
+        self.is_time_over = False
+        self._loop = loop
+        self._deadline = loop.time() + max_wait_ms / 1000
+        self._timer: asyncio.TimerHandle | None = None
+        self._waiter: asyncio.Future[None] | None = None
         self._watchers: dict[ShareReader, _Watcher] = {}
 
     def watch(self, reader: ShareReader, partition: TopicIdPartition) -> None:
@@ -277,13 +284,26 @@ class _Changes:
             watcher = self._watchers[reader] = _Watcher(self, partition)
             reader.watch(watcher)
 
-    async def wait(self, deadline: float) -> None:
-        """Raises TimeoutError at the loop's ``deadline``."""
-        self.event.clear()
-        async with asyncio.timeout_at(deadline):
-            await self.event.wait()
+    def wait(self) -> asyncio.Future[None]:
+        """A future that is done at the next change, or when the client's time is over."""
+        if self._timer is None:
+            self._timer = self._loop.call_at(self._deadline, self._end_time)
+        self._waiter = self._loop.create_future()
+        return self._waiter
+
+    def wake(self) -> None:
+        """End the wait, if there is one."""
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)
+
+    def _end_time(self) -> None:
+        self.is_time_over = True
+        self.wake()
 
     def close(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
         for reader, watcher in self._watchers.items():
             reader.unwatch(watcher)
         self._watchers.clear()
@@ -296,7 +316,7 @@ class _Watcher:
 
     def partition_changed(self) -> None:
         self.changes.due[self.partition] = None
-        self.changes.event.set()
+        self.changes.wake()
 
 
 class _Results:
@@ -306,12 +326,9 @@ class _Results:
         self._leaders = _NewLeaders(metadata, request)
         self._partitions: dict[TopicIdPartition, ShareFetchPartitionData] = {}
         self.has_records = False
-        self.throttle_ms = 0
-
-    @property
-    def are_empty(self) -> bool:
+        self.are_empty = True
         """Whether there is neither a record nor an error that the client should hear of."""
-        return not any(result.acquired_records or result.error_code for result in self._partitions.values())
+        self.throttle_ms = 0
 
     def of(self, partition: TopicIdPartition) -> ShareFetchPartitionData:
         """The result of a partition, made at its first use."""
@@ -320,10 +337,14 @@ class _Results:
             result = self._partitions[partition] = ShareFetchPartitionData(partition_index=partition[1], records=b"")
         return result
 
+    def fail(self, partition: TopicIdPartition, error: ErrorCode) -> None:
+        """The member gets an error for a partition."""
+        self.of(partition).error_code, self.are_empty = error, False
+
     def add(self, partition: TopicIdPartition, records: bytes, acquired: Sequence[AcquiredRecords]) -> None:
         """The member has got records."""
         result = self.of(partition)
-        result.records, self.has_records = records, True
+        result.records, self.has_records, self.are_empty = records, True, False
         result.acquired_records = [
             AcquiredRecordsField(first_offset=piece.first, last_offset=piece.last, delivery_count=piece.deliveries)
             for piece in acquired

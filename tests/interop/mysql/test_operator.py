@@ -260,6 +260,25 @@ def test_an_emptied_table_gets_the_ddl_that_no_shape_shows(shop):
     assert [text in definition for text in ("DEFAULT 'c'", "KEY `own`", "FOREIGN")] == [True, True, False]
 
 
+@pytest.mark.parametrize("pair", [(MARIADB, MARIADB), (MARIADB, MYSQL)], ids="-".join)
+def test_an_emptied_table_that_is_included_again_keeps_what_people_gave_it(shop, caplog, pair):
+    task = shop(*KEYED, *(f"CREATE TABLE {each} AS SELECT 1 AS id" for each in "abc"), pair=pair)
+    task.copy()
+    task.select(include=(f"{task.name}.t",))
+    task.copy()
+    task.tamper("CREATE TRIGGER own BEFORE DELETE ON a FOR EACH ROW SET @deleted = 1")
+    task.tamper("ALTER TABLE b PARTITION BY HASH (id) PARTITIONS 2", "ALTER TABLE c ADD KEY own (id)")
+    task.tamper(*(f"DELETE FROM {each}" for each in "abc"))
+    task.write("ALTER TABLE a ALTER id SET DEFAULT 7")
+    task.select(include=(task.name,))
+    with task:
+        task.wait(lambda: all(map(task.is_same, "abc")))
+    assert len(task.tamper("SHOW TRIGGERS")) == 1
+    assert "PARTITION BY" in task.tamper("SHOW CREATE TABLE b")[0][1]
+    # The task's user may not see triggers, so a table that is known to be up to date stays, too.
+    assert pair[0] != pair[1] or "is created again" not in caplog.text
+
+
 def test_a_stop_during_ddl_hides_no_reloaded_table(shop, monkeypatch):
     task = shop(*KEYLESS)
     task.copy()
@@ -761,6 +780,23 @@ def test_a_stale_copy_of_a_table_that_the_user_cannot_see_stops_the_task(shop):
     task.write("INSERT INTO b (id) VALUES (2)")
     task.stops("lacks the privilege SELECT")
     assert task.verify() == [f"{task.name}.b"]
+
+
+def test_a_stale_copy_that_the_user_cannot_see_is_a_warning_without_snapshots(shop):
+    task = shop(*KEYED, "CREATE TABLE b LIKE t")
+    task.copy()
+    task.select(exclude=(f"{task.name}.b",))
+    task.write("INSERT INTO b (id) VALUES (1)")
+    task.copy()
+    task.see_only("t")
+    task.change(first_copy=False)
+    task.select(exclude=())
+    task.write("INSERT INTO b (id) VALUES (2)")
+    with task:
+        task.warns("b is still a copy of the source is unknown")
+    task.source.run(f"GRANT SELECT ON {task.name}.* TO {task.name}")
+    with task:
+        task.warns("1 rows are missing (`id` = 1)")
 
 
 def test_ddl_that_may_change_values_waits_for_the_privilege_to_read_them(shop):

@@ -19,7 +19,15 @@ from corral.mysql.sinks.database.checkpoints import selection_of
 from corral.mysql.sinks.database.implied_clauses import ImpliedClauses
 from corral.mysql.sinks.database.marks import has_rows, read_update_times
 from corral.mysql.sinks.database.own_rows import UndecidedError
-from corral.mysql.sinks.database.ownership import EMPTIED, INHERITED, WARNED, WRITTEN, Change, check_taken_tables
+from corral.mysql.sinks.database.ownership import (
+    EMPTIED,
+    INHERITED,
+    LEFT_OUT,
+    WARNED,
+    WRITTEN,
+    Change,
+    check_taken_tables,
+)
 from corral.mysql.sinks.database.row_statements import hidden_value
 from corral.mysql.source.snapshot import Phase, TableState
 
@@ -171,7 +179,7 @@ class CopiedTables:
                 watch.doubt(name, reason, is_suspect=not (is_same and name in moved))
             elif (old := marks.get(self._selection.target(name))) and old.is_left and not self.has(name):
                 # With first_copy = false, a person says that a newly included table is right. This one may be stale.
-                watch.doubt(name, "the task has left it out for some time")
+                watch.doubt(name, LEFT_OUT)
         for name in self._complete.intersection(before.with_column_names()):
             self._target.commit()
             self._adjustments.name_columns(name, before.column_names(name))

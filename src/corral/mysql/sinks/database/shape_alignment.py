@@ -7,8 +7,9 @@ indexes are of this kind, so a snapshot creates them as ordinary ones. Later ind
 from __future__ import annotations
 
 import logging
+import re
 from itertools import pairwise
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from corral.mysql.errors import RefusedChangeError
 from corral.mysql.findings import some
@@ -24,6 +25,7 @@ from corral.mysql.schema.shapes import (
 )
 from corral.mysql.servers import quoted
 from corral.mysql.sinks.database.marks import has_rows
+from corral.mysql.sinks.database.triggers import read_triggers
 from corral.mysql.source.privileges import is_denied
 
 if TYPE_CHECKING:
@@ -38,6 +40,10 @@ if TYPE_CHECKING:
     from corral.mysql.sinks.database.table_adjustments import TableAdjustments
     from corral.mysql.sinks.database.target import Target
     from corral.mysql.source.database import Source
+
+_OPTION: Final = re.compile(r"\bENGINE=\w+|\b[A-Z_]+(?=`?=)|PARTITION BY|WITH SYSTEM VERSIONING")
+_USUAL_OPTIONS: Final = frozenset({"ENGINE=InnoDB", "AUTO_INCREMENT", "CHARSET", "COLLATE"})
+_COUNTER: Final = re.compile(r" AUTO_INCREMENT=\d+")
 
 log = logging.getLogger("corral.replicator")
 
@@ -126,7 +132,8 @@ class ShapeAlignment:
             self._target.commit()
             # A shape shows neither foreign keys and defaults, nor character sets and the members of an ENUM.
             if mark.has_missed_ddl and self._can_create_again(name):
-                log.warning("%s is created again, because it is empty and may have missed DDL", table)
+                old = show_create_table(self._target.query, table)
+                log.warning("%s is created again, because it is empty and may have missed DDL. It was %r", table, old)
                 self._tables.discard(name, "it may have missed DDL")
             elif reading := self._read(name):
                 self._align(name, reading)
@@ -137,7 +144,19 @@ class ShapeAlignment:
         if mark is None or not mark.is_made or mark.omitted or mark.dropped or not all(map(is_index, mark.own)):
             return False
         is_shared = self._target.has_other_writers(self._selection.target(name))
-        return not is_shared and self._can_align(name) and self._tables.can_create(name)
+        if is_shared or not self._can_align(name):
+            return False
+        return not self._must_stay(name, mark) and self._tables.can_create(name)
+
+    def _must_stay(self, name: TableName, mark: Mark) -> bool:
+        """Whether a copy has triggers or table options of its own, or has the definition of the source already."""
+        table = self._selection.target(name)
+        ours = show_create_table(self._source.query, name) or ""
+        theirs = show_create_table(self._target.query, table) or ""
+        if read_triggers(self._target.query, table) or _options(theirs) - _options(ours):
+            return True
+        # It may have triggers that the user cannot see.
+        return _lines(ours, mark.own) == _lines(theirs, mark.own)
 
     def _can_align(self, name: TableName) -> bool:
         return not (is_denied(self._source, name) or self._source.sharing(self._selection, name))
@@ -204,3 +223,15 @@ class ShapeAlignment:
         self._watch.note_altered(name)
         self._watch.stamp([name])
         return True
+
+
+def _options(definition: str) -> set[str]:
+    """The unusual table options in the result of SHOW CREATE TABLE, such as partitions or compression."""
+    return set(_OPTION.findall(definition.partition("\n)")[2])) - _USUAL_OPTIONS
+
+
+def _lines(definition: str, apart_from: Collection[str]) -> list[str]:
+    """The result of SHOW CREATE TABLE without the name, the AUTO_INCREMENT counter and some columns or indexes."""
+    omitted = {text for part, text in part_definitions(definition).items() if part in apart_from}
+    lines = (_COUNTER.sub("", line).strip().removesuffix(",") for line in definition.split("\n")[1:])
+    return [line for line in lines if line not in omitted]

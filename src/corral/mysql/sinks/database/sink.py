@@ -23,7 +23,7 @@ from corral.mysql.sinks.database.copied_tables import CopiedTables, Start, Treat
 from corral.mysql.sinks.database.empty_copies import EmptyCopies
 from corral.mysql.sinks.database.loop_prevention import LoopPrevention
 from corral.mysql.sinks.database.own_rows import OwnRows
-from corral.mysql.sinks.database.ownership import InspectionTimer
+from corral.mysql.sinks.database.ownership import LEFT_OUT, InspectionTimer
 from corral.mysql.sinks.database.reconciliation import Reconciliation
 from corral.mysql.sinks.database.schema_applier import SchemaApplier
 from corral.mysql.sinks.database.shape_alignment import ShapeAlignment
@@ -251,6 +251,8 @@ class DatabaseSink(Sink):
                 self._tables.add(name)
                 return False
             self._tables.register(name)
+            self._watch.take(name, is_made=False)
+            self._watch.doubt(name, LEFT_OUT, is_suspect=False)
         return True
 
     def _is_hidden(self, name: TableName) -> bool:

@@ -43,7 +43,7 @@ def check_triggers(
     query: Callable[[str], Any], name: TableName, is_copied: Callable[[TableName], bool]
 ) -> Iterator[Finding]:
     """The triggers of a table of the target that the task would run. A user sees them with the privilege TRIGGER."""
-    for trigger, body in _triggers(query, name):
+    for trigger, body in read_triggers(query, name):
         unguarded = _unguarded(body)
         if unguarded is None:
             continue
@@ -59,7 +59,8 @@ def check_triggers(
         )
 
 
-def _triggers(query: Callable[[str], Any], name: TableName) -> list[tuple[str, str]]:
+def read_triggers(query: Callable[[str], Any], name: TableName) -> list[tuple[str, str]]:
+    """The name and the body of each trigger of a table that the user may see."""
     rows = query(
         "SELECT trigger_name, action_statement FROM information_schema.triggers"
         f" WHERE event_object_schema = {text_literal(name.schema)} AND event_object_table = {text_literal(name.table)}"
@@ -140,7 +141,7 @@ class _Effects:
         where = "table_schema = {} AND table_name = {}".format(*map(text_literal, table))
         if self._query(f"SELECT 1 FROM information_schema.views WHERE {where}"):
             return f"writes through the view {table}"
-        bodies = filter(None, (_unguarded(body) for _, body in _triggers(self._query, table)))
+        bodies = filter(None, (_unguarded(body) for _, body in read_triggers(self._query, table)))
         return next(filter(None, (self.of(body, table.schema) for body in bodies)), None)
 
     def _of_function(self, name: TableName) -> str | None:

@@ -4,9 +4,12 @@ import json
 
 import pytest
 
+from corral.kafka.records.batch import Record
 from corral.registry.copying import meaning
 from corral.registry.copying.known import Schemas
 from corral.registry.copying.meaning import count_fitting, find_collision, is_same
+from corral.registry.copying.registering import Registration
+from corral.registry.copying.repairs import Repairs
 from corral.registry.records import schema_record
 
 PROTO = 'syntax = "proto3"; message A { int64 id = 1; } message B { string s = 1; }'
@@ -93,3 +96,49 @@ def test_a_version_that_the_source_has_used_again_is_no_collision():
 def test_binary_data_does_not_fit(kind, text, payload):
     schemas = with_schema(kind, text)
     assert count_fitting(schemas.find(1), schemas, [b"\0\0\0\0\1" + each for each in (payload, b"\7\xff\xff")]) == 1
+
+
+COMMON = ("common", 1, {"id": 1, "schema": AVRO})
+WRAPPER = ("w", 1, {"id": 2, "schema": '["n.R"]', "references": [{"name": "n.R", "subject": "common", "version": 1}]})
+SORTED = {"id": 1, "schema": json.dumps(json.loads(AVRO), sort_keys=True)}
+"""As Karapace writes it."""
+
+
+def registered(*target):
+    """The records that add WRAPPER to a registry with these versions."""
+    source = registry(COMMON, WRAPPER)
+    registration = Registration(source, registry(*target))
+    registration.add(source.find(2), 2, "w")
+    return registration.changes
+
+
+def repairs_of(*records):
+    """The subjects that a repair changes. A version stands for a record of the registry."""
+    schemas = Schemas("here")
+    repairs = Repairs(schemas)
+    for each in records:
+        record = each if isinstance(each, Record) else Record(0, 0, *schema_record(*each))
+        schemas.apply(record.key, record.value)
+        repairs.apply(record)
+    return {json.loads(key)["subject"] for key, _ in repairs.find()}
+
+
+def test_registered_values_have_no_field_that_an_old_registry_refuses():
+    assert [json.loads(record.value) for record in registered()] == [
+        {"subject": subject, "version": number, **fields, "deleted": False}
+        for subject, number, fields in (COMMON, WRAPPER)
+    ]
+
+
+def test_another_layout_of_a_schema_needs_no_repair():
+    assert not repairs_of(*registered(), ("other", 1, SORTED))
+    assert repairs_of(*registered(), ("other", 1, {"id": 1, "schema": '"long"'})) == {"common", "other", "w"}
+    target = ("other", 1, SORTED), COMMON
+    assert not repairs_of(*target, *registered(*target))
+
+
+def test_a_copy_of_marked_records_needs_no_repair():
+    common, wrapper = registered()
+    assert not repairs_of(("common", 1, SORTED), WRAPPER, common, wrapper)
+    assert not repairs_of(wrapper)
+    assert repairs_of(common, wrapper, ("common", 1, None)) == {"w"}

@@ -239,16 +239,23 @@ def test_an_id_that_the_sources_registry_lacks_is_a_warning(brokers, copy, move,
     source, target = brokers
     register(source, 1, ORDER)
     register(target, 1, theirs)
-    write(source, (None, framed(5, PAYLOAD * 2)))
+    write(source, (None, framed(5)))
     for output in (copy(), move("verify"), move("plan")):
         assert "it seems that the values of orders use the schema id 5" in output
 
 
 def test_numbers_of_eight_bytes_are_not_taken_for_unknown_ids(brokers, copy, move):
     for broker in brokers:
-        register(broker, 1, ORDER)
+        register(broker, 1, ORDER, "other-value")
     write(brokers[0], *((None, number.to_bytes(8)) for number in (5 << 24, 1_798_598_957_000)))
     assert "schema id" not in copy() + move("verify") + move("plan")
+
+
+def test_eight_bytes_are_taken_for_an_id_that_the_target_has(brokers, copy):
+    register(brokers[0], 1, ORDER, "other-value")
+    register(brokers[1], 5, REFUND, "other-value")
+    write(brokers[0], (None, framed(5)))
+    assert "it seems that the values of orders use the schema id 5" in copy()
 
 
 def test_custom_options_do_not_make_another_schema(brokers, move):

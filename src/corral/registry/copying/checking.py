@@ -15,9 +15,9 @@ from corral.system.settings.registry import DEFAULT_TOPIC
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
+    from corral.kafka.records.batch import Record
     from corral.registry.copying.known import Known, Schemas
     from corral.registry.copying.sightings import Use
-    from corral.registry.records import Change
 
 _LONG_BYTES: Final = 8
 _CONVINCING_SAMPLES: Final = 4
@@ -45,7 +45,7 @@ class Findings:
     warnings: list[str] = field(default_factory=list)
     added: list[str] = field(default_factory=list)
     """The schemas to register, in words."""
-    changes: list[Change] = field(default_factory=list)
+    changes: list[Record] = field(default_factory=list)
     """The records that register them."""
     unchecked: list[Use] = field(default_factory=list)
     """The uses that may be copied, although the consumers' registry is not known to have their schemas."""
@@ -144,9 +144,15 @@ class SchemaCheck:
         return findings
 
     def _looks_framed(self, use: Use, samples: Collection[bytes]) -> bool:
-        """Keys of 8 bytes are usually numbers. So are such values, if a registry in use lacks their id."""
-        may_be_number = part_of(use.mention) == "key" or self.source.is_known
-        return is_in_header(use.mention) or not may_be_number or any(len(each) != _LONG_BYTES for each in samples)
+        """Keys of 8 bytes are usually numbers. So are such values, if no registry has their subject or their id."""
+        if is_in_header(use.mention) or any(len(each) != _LONG_BYTES for each in samples):
+            return True
+        source, target = self.source, self.target
+        return part_of(use.mention) == "value" and (
+            not source.is_known
+            or any(subject == use.subject for subject, _ in (*source.versions, *source.removed, *target.versions))
+            or target.find(id_of(use.mention)) is not None
+        )
 
     def _describe_unknown(self, use: Use) -> str:
         lack = "lacks it" if self.source.is_known else "has no schemas"

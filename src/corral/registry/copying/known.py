@@ -19,11 +19,9 @@ if TYPE_CHECKING:
 
     from corral.schemas.framing import SchemaId
 
-COPY_MARK: Final = "corralCopy"
-"""A field of the records that a copy has registered. It lists what their references meant then. Registries skip it."""
 MALFORMED: Final = (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError)
 _SETTINGS: Final = {"CONFIG": "compatibility level", "MODE": "mode"}
-_OF_VERSION: Final = ("subject", "version", "deleted", "offset", "ts", COPY_MARK)
+_OF_VERSION: Final = ("subject", "version", "deleted", "offset", "ts")
 
 
 @dataclass(slots=True, eq=False)
@@ -44,6 +42,11 @@ class Known:
     def __str__(self) -> str:
         return next((f"version {number} of {subject}" for subject, number in self.versions), "a schema without subject")
 
+    @property
+    def fingerprint(self) -> str:
+        """Tells its record from those with another id or text."""
+        return f"{self.id} {self.guid}"
+
     def records(self) -> list[dict[str, Any]]:
         """The values of its records, which :meth:`Schemas.add` takes."""
         return [
@@ -63,6 +66,8 @@ class Schemas:
         self.place = place
         self.by_name: dict[SchemaId, Known] = {}
         self.versions: dict[tuple[str, int], Known] = {}
+        self.fingerprints: dict[tuple[str, int], str] = {}
+        """Of each version's own record, which may lay the text out differently than the first one with its id."""
         self.removed: dict[tuple[str, int], list[Known]] = {}
         """The schemas that versions had before they were deleted for good, as far as compaction has left them."""
         self.in_contexts: set[tuple[str, int]] = set()
@@ -97,6 +102,7 @@ class Schemas:
     def clear(self) -> None:
         """Forget all records."""
         self.by_name, self.versions, self.removed, self.in_contexts, self.entries = {}, {}, {}, set(), {}
+        self.fingerprints = {}
         self.revision += 1
 
     def apply(self, key: bytes | None, value: bytes | None) -> None:
@@ -138,6 +144,7 @@ class Schemas:
             self.in_contexts.add((subject[1:].partition(":")[2], value["id"]))
             return None
         version = None if subject is None else (subject, int(value["version"]))
+        fingerprint = schema.fingerprint
         if (first := None if schema.id is None else self.by_name.get(schema.id)) is not None:
             if first.definition != schema.definition:
                 first.rivals.append(schema)
@@ -146,7 +153,7 @@ class Schemas:
             if self.versions.get(version) is not schema:
                 self._remove(version)
             schema.versions[version] = bool(value.get("deleted"))
-            self.versions[version] = schema
+            self.versions[version], self.fingerprints[version] = schema, fingerprint
         self.by_name |= {name: schema for name in (schema.id, schema.guid) if name is not None}
         self.max_id = max(self.max_id, schema.id or 0)
         return schema
@@ -155,7 +162,7 @@ class Schemas:
         if (schema := self.versions.pop(version, None)) is not None:
             self.revision += 1
             self.removed.setdefault(version, []).append(schema)
-            del schema.versions[version]
+            del schema.versions[version], self.fingerprints[version]
             for name in () if schema.versions else (schema.id, schema.guid):
                 if name is not None and self.by_name.get(name) is schema:
                     del self.by_name[name]

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from corral.registry.copying.known import COPY_MARK, Schemas
+from corral.registry.copying.known import Schemas, decode_schema
 from corral.registry.copying.meaning import is_same
-from corral.registry.copying.repairs import fingerprint
+from corral.registry.copying.repairs import marked_record
 from corral.registry.formats.base import NESTING_MAX
 from corral.registry.records import schema_record
 
 if TYPE_CHECKING:
+    from corral.kafka.records.batch import Record
     from corral.registry.copying.known import Known
-    from corral.registry.records import Change
     from corral.schemas.framing import SchemaId
 
 _ID_MAX: Final = 2**31 - 1
@@ -26,13 +26,14 @@ class Registration:
     """The records for several schemas. Each keeps its id, subject and version as far as those are free."""
 
     def __init__(self, source: Schemas, target: Schemas) -> None:
-        self.changes: list[Change] = []
+        self.changes: list[Record] = []
         self._source = source
         self._target = Schemas(target.place)
         """The target as it will be."""
         for schema in dict.fromkeys(target.by_name.values()):
             for record in schema.records():
                 self._target.add(record)
+        self._target.fingerprints |= target.fingerprints
         self._target.max_id = max(target.max_id, source.max_id)
 
     def add(self, schema: Known, name: SchemaId, subject: str) -> None:
@@ -77,7 +78,6 @@ class Registration:
             else:
                 raise TakenError("there is no free id")
         fields["deleted"] = schema.versions.get((subject, number), False)
-        referenced = map(self._target.referenced, schema.definition.references)
-        fields[COPY_MARK] = [each and fingerprint(each) for each in referenced]
-        self.changes.append(schema_record(subject, number, fields))
+        referenced = [self._target.fingerprints.get(each[1:]) for each in decode_schema(fields).definition.references]
+        self.changes.append(marked_record(schema_record(subject, number, fields), referenced))
         self._target.add({**fields, "subject": subject, "version": number})

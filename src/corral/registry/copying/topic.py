@@ -16,7 +16,7 @@ from corral.kafka.copying.errors import REFUSED, CopyError
 from corral.kafka.copying.inventory import create_topics, read_cluster
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.partitions import LATEST, TopicPartition
-from corral.kafka.records.keyed import keyed_batch
+from corral.kafka.records.batch import Record, build_batch
 from corral.registry.copying.known import Schemas
 from corral.registry.copying.meaning import find_collision
 from corral.registry.copying.repairs import Repairs
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
     from corral.kafka.copying.client import CopyClient
     from corral.registry.copying.checking import Findings, SchemaCheck
     from corral.registry.copying.sightings import Sightings, Use
-    from corral.registry.records import Change
 
 log = logging.getLogger("corral.move")
 
@@ -45,7 +44,7 @@ class SchemasTopic:
         self._partition = TopicPartition(name, 0)
         self._position = 0
         self._is_refused = False
-        self._repairs = Repairs() if registers else None
+        self._repairs = Repairs(self.schemas) if registers else None
 
     async def refresh(self) -> None:
         """Read the new records. A topic that this user may not read counts as empty."""
@@ -61,7 +60,7 @@ class SchemasTopic:
             if ends.get(partition, self._position) < self._position:
                 self._position = 0
                 self.schemas.clear()
-                self._repairs = self._repairs and Repairs()
+                self._repairs = self._repairs and Repairs(self.schemas)
         (topic,) = (await client.metadata([partition.topic])).topics
         self.exists = topic.error_code not in (
             ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
@@ -77,7 +76,7 @@ class SchemasTopic:
                     for record in chunk.batches:
                         self.schemas.apply(record.key, record.value)
                         if self._repairs is not None:
-                            self._repairs.apply(record.key, record.value)
+                            self._repairs.apply(record)
                     self._position = chunk.position
         except ClientError as error:
             if error.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
@@ -113,7 +112,7 @@ class SchemasTopic:
         """Undo such registrations. Returns whether there were any."""
         if self._repairs is None or not (changes := self._repairs.find()):
             return False
-        await self._write([changes])
+        await self._write([[Record(0, 0, *change) for change in changes]])
         log.warning(
             "schemas that --register-schemas has added to %s are removed, because its registry has given out the same"
             " id or version. Consumers may misread records that were copied with them",
@@ -121,7 +120,7 @@ class SchemasTopic:
         )
         return True
 
-    async def _write(self, batches: Iterable[list[Change]]) -> None:
+    async def _write(self, batches: Iterable[list[Record]]) -> None:
         client = self._client
 
         async def append(batch: bytearray, _: CopyClient) -> int:
@@ -137,8 +136,10 @@ class SchemasTopic:
                 raise UnavailableError(f"an open transaction hides the new records of {self.schemas.place}")
 
         last = -1
-        for changes in batches:
-            last = await client.call(partial(append, keyed_batch(changes, client.wall_ms())))
+        for records in batches:
+            now_ms = client.wall_ms()
+            batch = build_batch(each._replace(offset=index, timestamp=now_ms) for index, each in enumerate(records))
+            last = await client.call(partial(append, bytearray(batch)))
         await client.retry(partial(read_back, last))
 
 

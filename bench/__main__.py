@@ -29,6 +29,7 @@ from bench.kafka import (
     journals,
     messaging,
     messaging_size,
+    monitors,
     moving,
     nodes,
     planner,
@@ -100,6 +101,7 @@ _MEASUREMENTS: dict[str, Callable[[Bench, Million], list[Section]]] = {
     "cluster-verify": lambda bench, _: verifying_replicas.measure(bench),
     "registry": lambda bench, _: registry.measure(bench),
     "stalls": lambda bench, _: stalls.measure(bench),
+    "monitors": lambda bench, _: monitors.measure(bench),
     "controller": lambda bench, _: controller.measure(bench),
     "planner": lambda bench, _: planner.measure(bench),
     "failures": lambda bench, _: failures.measure(bench),
@@ -111,6 +113,7 @@ _FEWER_ROUNDS = {
     "compacted-partitions": 3,
     "full-disk": 1,
     "moving": 1,
+    "monitors": 1,
 }
 _SPARE_FILES = 200
 
@@ -141,7 +144,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--kills", type=_positive, default=20, help="for failover: how often each side's leader is killed")
     add("--missed-writes", type=_positive, default=100_000, help="for resync")
     add("--log-gb", type=_positive, default=20, help="for messaging-size: gigabytes of log")
-    add("--partitions", type=_positive, default=10_000, help="for stalls; there are three times as many groups")
+    add("--partitions", type=_positive, default=10_000, help="for stalls and monitors; the groups grow with it")
     add("--failure-seconds", type=_positive, default=120, help="for failures")
     add(
         "--plot", type=Path, default=REPOSITORY / "bench" / "failures.svg", help="for failures: data goes to a .csv too"

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from bench.harness.bench import Bench, say
 from bench.harness.brokers import Broker, CorralBroker, ask, running_broker, until
+from bench.harness.connection import first_error, frame
 from bench.harness.errors import BenchError
 from bench.harness.report import Section, Table
 from bench.harness.server import free_ports
@@ -151,16 +152,10 @@ def _steps(broker: Broker, admin_port: int, topic_count: int, partition_count: i
     yield step(deletion, 5, "DeleteTopics, with the offsets of the other groups")
 
 
-def _frame(request: Message, version: int) -> bytes:
-    head = request.API_KEY.to_bytes(2) + version.to_bytes(2) + bytes(4) + b"\0\5bench"
-    body = head + (b"\0" if version in request.FLEXIBLE else b"") + bytes(request.encode(version))
-    return len(body).to_bytes(4) + body
-
-
 def _ask_all(broker: Broker, requests: list[tuple[Message, int]]) -> None:
     with socket.create_connection(("127.0.0.1", broker.port)) as connection, connection.makefile("rb") as stream:
         for some in slices(requests, 100):
-            connection.sendall(b"".join(_frame(*each) for each in some))
+            connection.sendall(b"".join(frame(*each) for each in some))
             for _ in some:
                 stream.read(int.from_bytes(stream.read(4)))
 
@@ -168,17 +163,10 @@ def _ask_all(broker: Broker, requests: list[tuple[Message, int]]) -> None:
 def _request_step(broker: Broker, title: str, request: Message, version: int) -> _Step:
     def check(received: bytearray) -> None:
         response = APIS[request.API_KEY].response.decode(bytes(received), version, 8 + (version in request.FLEXIBLE))
-        if code := _first_error(response):
+        if code := first_error(response):
             raise BenchError(f"{title}: error {code}")
 
-    return _Step(title, _frame(request, version), broker.port, _has_frame, check)
-
-
-def _first_error(value: Any) -> int:
-    if isinstance(value, list):
-        return next(filter(None, map(_first_error, value)), 0)
-    inner = [getattr(value, name) for name, field in getattr(value, "_fields", {}).items() if field.is_array]
-    return getattr(value, "error_code", 0) or (_first_error(inner) if inner else 0)
+    return _Step(title, frame(request, version), broker.port, _has_frame, check)
 
 
 def _has_frame(received: bytearray) -> bool:
@@ -209,7 +197,7 @@ def _run(broker: Broker, step: _Step) -> tuple[float, float]:
     cores = os.sched_getaffinity(0)
     for each in (0, pid):
         os.sched_setaffinity(each, {min(cores)})
-    question = _frame(cluster.MetadataRequest(topics=[cluster.MetadataRequestTopic(name="probe")]), 4)
+    question = frame(cluster.MetadataRequest(topics=[cluster.MetadataRequestTopic(name="probe")]), 4)
     unsent, received = memoryview(step.payload), bytearray()
     longest_ms = 0.0
     with (

@@ -36,6 +36,7 @@ from corral.kafka.groups.streams import requests as streams_requests
 from corral.kafka.groups.streams.group import StreamsGroup
 from corral.kafka.protocol.errors import ErrorCode, RequestError
 from corral.kafka.protocol.messages import consumer_groups, groups, offsets, share_groups, streams_groups
+from corral.kafka.protocol.structs import factory_of
 from corral.kafka.records.batch import BatchHeader, Record
 from corral.kafka.replication.journal import Journal
 from corral.system.timers import Timers
@@ -48,6 +49,8 @@ _LEAVE_SEVERAL: Final = 3
 _PROTOCOL_NAME_NULLABLE: Final = 7
 _SYNC_WITH_PROTOCOL: Final = 5
 """From this version on, a member says in SyncGroup which protocol it has joined with."""
+
+_new_listed_group: Final = factory_of(groups.ListedGroup)
 
 _GroupT = TypeVar("_GroupT", bound=Group)
 
@@ -294,7 +297,7 @@ class GroupCoordinator:
         states = {state.lower() for state in message.states_filter}
         types = {kind.lower() for kind in message.types_filter}
         return (
-            groups.ListedGroup(
+            _new_listed_group(
                 group_id=group.group_id,
                 protocol_type=group.protocol_type,
                 group_state=group.state_name,

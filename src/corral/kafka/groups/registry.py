@@ -74,9 +74,7 @@ class GroupRegistry:
 
     def all_groups(self) -> Iterator[Group]:
         """All groups of the shards that are loaded."""
-        for shard in self.shards.values():
-            if not shard.is_loading:
-                yield from shard.groups.values()
+        return chain.from_iterable(shard.groups.values() for shard in self.shards.values() if not shard.is_loading)
 
     def all_ids(self) -> list[str]:
         """The ids of :meth:`all_groups`."""

@@ -200,9 +200,11 @@ class MetadataCache:
     def endpoint(self, broker_id: int, listener: str) -> UpdateMetadataEndpoint | None:
         """The address of a live broker at a listener; None if the broker is down or lacks that listener."""
         broker = self.brokers.get(broker_id)
-        if broker is None:
-            return None
-        return next((each for each in broker.endpoints if each.listener == listener), None)
+        if broker is not None:
+            for each in broker.endpoints:
+                if each.listener == listener:
+                    return each
+        return None
 
     def is_alive(self, broker_id: int) -> bool:
         """Whether a broker is registered."""

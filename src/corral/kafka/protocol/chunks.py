@@ -22,10 +22,17 @@ class Chunk(bytearray):
 
     gaps: tuple[tuple[int, Callable[[Chunk], None]], ...] = ()
     """The position of each gap, and what writes its bytes."""
+    free_bytes = 0
+    """Bytes that do not count as work, because they were only copied."""
 
     def defer(self, write: Callable[[Chunk], None]) -> None:
         """Leave a gap at the current end."""
         self.gaps += ((len(self), write),)
+
+
+def encoding_us(size: int) -> int:
+    """Estimated time to make and encode small structures of a total size."""
+    return size * TURN_US // CHUNK_BYTES
 
 
 def check_response_size(size: int) -> None:
@@ -51,7 +58,7 @@ def write_in_steps(first: Chunk) -> Steps[bytearray]:
         while waiting and isinstance(following := waiting.pop(), bytearray):
             out += following
         check_response_size(len(out))
-        yield len(chunk) * TURN_US // CHUNK_BYTES
+        yield encoding_us(len(chunk) - chunk.free_bytes)
         if not callable(following):
             return out
         chunk = Chunk()

@@ -13,7 +13,7 @@ from operator import attrgetter, itemgetter
 from typing import Any, Final, NamedTuple, Self
 
 from corral.kafka.protocol import primitives
-from corral.kafka.protocol.chunks import CHUNK_BYTES, Chunk, write_in_steps
+from corral.kafka.protocol.chunks import CHUNK_BYTES, Chunk, encoding_us, write_in_steps
 from corral.kafka.protocol.primitives import ProtocolError, Reader, write_varint
 from corral.kafka.protocol.structs import (
     BYTES,
@@ -64,8 +64,25 @@ class Encoded:
         self.data = data
 
     @classmethod
+    def at_once(cls, values: list[Any], version: int, *, is_flexible: bool) -> list[Self] | None:
+        """Encode a few structures of one class in C. None if one of them needs :meth:`in_steps`."""
+        if not values:
+            return []
+        of: type[Struct] = type(values[0])
+        encode = _native_encoder(of, version, is_flexible)
+        encoded = []
+        for value in values:
+            if (data := encode(value)) is None:
+                return None
+            encoded.append(cls(data))
+        return encoded
+
+    @classmethod
     def in_steps(cls, value: Struct, version: int, *, is_flexible: bool) -> Steps[Self]:
         """Encode a part of messages of one version. Raises LimitError if it is too large for a response."""
+        if (data := _native_encoder(type(value), version, is_flexible)(value)) is not None:
+            yield encoding_us(len(data))
+            return cls(data)
         chunk = Chunk()
         codec_of(type(value), version, is_flexible).write(chunk, value)
         return cls(bytes((yield from write_in_steps(chunk))))
@@ -242,6 +259,18 @@ class _Presence(enum.IntEnum):
         return cls.IGNORED if field.is_ignorable else cls.MUST_BE_DEFAULT
 
 
+@cache
+def _native_encoder(of: type[Struct], version: int, is_flexible: bool) -> Callable[[Any], bytes | None]:
+    """A function that encodes a part of a large message in C, or returns None to leave it to Python."""
+    # A shared structure keeps its bytes, which is faster still.
+    layout = None if issubclass(of, SharedStruct) else native_layout(of, version, is_flexible)
+    return _leave_to_python if layout is None else layout.encode
+
+
+def _leave_to_python(_: object) -> None:
+    return None
+
+
 def native_layout(of: type[Struct], version: int, is_flexible: bool) -> Any:
     """Describe a structure to ``native/records/message_codec.c``."""
     if NATIVE is None:
@@ -269,7 +298,7 @@ def _variable(name: str, field: Field, version: int, is_flexible: bool) -> _Vari
     read_in_steps = _steps_of(name, field, read, version, is_flexible)
     if field.is_array:
         code = "" if isinstance(field.element, type) else field.element.code
-        read, write = _array_of_numbers(code, is_flexible) if code else _array(read, write, is_flexible)
+        read, write = _array_of_numbers(code, is_flexible) if code else _array(field, read, write, version, is_flexible)
     elif isinstance(field.element, type) and is_nullable:
         read, write = _nullable_struct(read, write, is_tagged=version in field.tagged)
     elif name == "error_message":
@@ -351,7 +380,11 @@ def _element(
 
 
 def _array(
-    read_element: Callable[[Reader], Any], write_element: Callable[[bytearray, Any], None], is_flexible: bool
+    field: Field,
+    read_element: Callable[[Reader], Any],
+    write_element: Callable[[bytearray, Any], None],
+    version: int,
+    is_flexible: bool,
 ) -> tuple[Callable[[Reader], Any], Callable[[bytearray, Any], None]]:
     read_count = Reader.read_compact_count if is_flexible else Reader.read_count
     write_count = primitives.write_compact_count if is_flexible else primitives.write_count
@@ -384,9 +417,17 @@ def _array(
             write_element(out, value)
 
     def write_rest(rest: Iterator[Any], out: Chunk) -> None:
+        element = field.element
+        encode = _native_encoder(element, version, is_flexible) if isinstance(element, type) else _leave_to_python
         for value in rest:
-            write_element(out, value)
-            if len(out) > CHUNK_BYTES:
+            if type(value) is Encoded:
+                out += value.data
+                out.free_bytes += len(value.data) * 7 // 8  # the rest limits what one turn copies
+            elif (data := encode(value)) is not None:
+                out += data
+            else:
+                write_element(out, value)
+            if len(out) - out.free_bytes > CHUNK_BYTES:
                 out.defer(partial(write_rest, rest))
                 return
 

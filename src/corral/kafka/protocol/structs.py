@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any, ClassVar, Final, NamedTuple, dataclass_transform
+from collections.abc import Callable, Iterable
+from typing import Any, ClassVar, Final, NamedTuple, ParamSpec, TypeVar, cast, dataclass_transform
 
 from corral.kafka.protocol import primitives
 from corral.kafka.protocol.primitives import Reader
+
+_P = ParamSpec("_P")
+_T = TypeVar("_T")
 
 
 class Kind(NamedTuple):
@@ -100,7 +103,7 @@ class Struct(metaclass=_StructType):
         # The first instance of a class brings a constructor with a parameter for each field, which is much faster.
         # Most of the several hundred classes are never used, so they are not made when the program starts.
         structure = type(self)
-        structure.__init__ = _make_constructor(structure._fields)  # type: ignore[method-assign]
+        structure.__init__ = _make_constructor(structure, is_method=True)  # type: ignore[method-assign]
         structure.__init__(self, **values)
 
     def __eq__(self, other: object) -> bool:
@@ -115,11 +118,25 @@ class Struct(metaclass=_StructType):
         return f"{type(self).__qualname__}({shown})"
 
 
-def _make_constructor(fields: Mapping[str, Field]) -> Callable[..., None]:
-    scope: dict[str, Any] = {"_ABSENT": object()}
-    parameters, lines = ["self", *(["*"] if fields else [])], ["pass"]
-    for name, field in fields.items():
-        if field.default is EMPTY or field.default is STRUCT:
+def factory_of(structure: Callable[_P, _T]) -> Callable[_P, _T]:
+    """A function that does what calling a class of structures does, in half the time. It is for long arrays.
+
+    A call of a class puts its keyword arguments into a dictionary, and a call of a function does not.
+    """
+    return _make_constructor(cast("type[Struct]", structure), is_method=False)
+
+
+def _make_constructor(structure: type[Struct], *, is_method: bool) -> Callable[..., Any]:
+    scope: dict[str, Any] = {"_ABSENT": object(), "_allocate": object.__new__, "_structure": structure}
+    parameters = ["self"] if is_method else []
+    lines = ["pass" if is_method else "self = _allocate(_structure)"]
+    if structure._fields:
+        parameters.append("*")
+    for name, field in structure._fields.items():
+        if field.default is EMPTY:
+            parameters.append(f"{name}=_ABSENT")
+            lines.append(f"self.{name} = [] if {name} is _ABSENT else {name}")
+        elif field.default is STRUCT:
             scope[f"_new_{name}"] = field.fresh_default
             parameters.append(f"{name}=_ABSENT")
             lines.append(f"self.{name} = _new_{name}() if {name} is _ABSENT else {name}")
@@ -127,8 +144,10 @@ def _make_constructor(fields: Mapping[str, Field]) -> Callable[..., None]:
             scope[f"_default_{name}"] = field.default
             parameters.append(f"{name}=_default_{name}")
             lines.append(f"self.{name} = {name}")
+    if not is_method:
+        lines.append("return self")
     exec(f"def __init__({', '.join(parameters)}):\n " + "\n ".join(lines), scope)
-    constructor: Callable[..., None] = scope["__init__"]
+    constructor: Callable[..., Any] = scope["__init__"]
     return constructor
 
 

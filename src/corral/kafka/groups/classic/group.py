@@ -33,6 +33,7 @@ from corral.kafka.protocol.messages.groups import (
     SyncGroupResponse,
 )
 from corral.kafka.protocol.primitives import ProtocolError
+from corral.kafka.protocol.structs import factory_of
 
 JoinReply = Callable[[JoinGroupResponse], None]
 SyncReply = Callable[[SyncGroupResponse], None]
@@ -43,6 +44,9 @@ NEW_MEMBER_TIMEOUT_MS: Final = 300_000
 _KNOWN_ID_VERSION: Final = 4
 """From this version of JoinGroup on, a new member first gets its id, so that a repeated request adds only one."""
 _SKIP_ASSIGNMENT_VERSION: Final = 9
+
+_new_described_group: Final = factory_of(DescribedGroup)
+_new_described_member: Final = factory_of(DescribedGroupMember)
 
 
 class ClassicState(enum.Enum):
@@ -82,7 +86,7 @@ class ClassicGroup(Group):
 
     @property
     def state_name(self) -> str:
-        return self.state.value
+        return self.state._value_  # `value` takes two more calls, for each group of a ListGroups
 
     @property
     def protocol_type(self) -> str:
@@ -109,13 +113,13 @@ class ClassicGroup(Group):
     def describe(self) -> DescribedGroup:
         """For DescribeGroups. Only a stable group has an assignor to show."""
         is_stable = self.state is ClassicState.STABLE
-        return DescribedGroup(
+        return _new_described_group(
             group_id=self.group_id,
             group_state=self.state_name,
             protocol_type=self.protocol_type,
             protocol_data=self.protocol_name or "" if is_stable else "",
             members=[
-                DescribedGroupMember(
+                _new_described_member(
                     member_id=member.member_id,
                     group_instance_id=member.instance_id,
                     client_id=member.client_id,

@@ -41,6 +41,7 @@ from corral.kafka.protocol.messages.transactions import (
     TxnOffsetCommitResponseTopic,
 )
 from corral.kafka.protocol.partitions import PartitionKey
+from corral.kafka.protocol.structs import factory_of
 from corral.kafka.records.batch import TRANSACTIONAL
 from corral.kafka.records.keyed import keyed_batch
 from corral.kafka.replication.journal import Journal
@@ -51,6 +52,8 @@ _COMMIT_BY_TOPIC_ID: Final = 10
 """From this version on, OffsetCommit and OffsetFetch name topics by id."""
 _FETCH_SEVERAL_GROUPS: Final = 8
 _TIME_MAX: Final = 2**63 - 1
+
+_new_fetched_offset: Final = factory_of(OffsetFetchResponsePartitions)
 
 
 class OffsetRequests:
@@ -375,7 +378,7 @@ def _commit_result(partition: int, error: ErrorCode) -> PartitionError:
 
 
 def _no_offset(partition: int, error: int = ErrorCode.NONE) -> OffsetFetchResponsePartitions:
-    return OffsetFetchResponsePartitions(
+    return _new_fetched_offset(
         partition_index=partition, committed_offset=-1, committed_leader_epoch=-1, metadata="", error_code=error
     )
 
@@ -386,7 +389,7 @@ def _committed(offsets: CommittedOffsets, topic: str, partition: int, *, stable:
     committed = offsets.get(topic, partition)
     if committed is None:
         return _no_offset(partition)
-    return OffsetFetchResponsePartitions(
+    return _new_fetched_offset(
         partition_index=partition,
         committed_offset=committed.offset,
         committed_leader_epoch=committed.leader_epoch,

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.metadata.internal_topics import OFFSETS, SHARE_GROUPS, TRANSACTIONS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.groups import FindCoordinator, FindCoordinatorRequest, FindCoordinatorResponse
+from corral.kafka.protocol.structs import factory_of
 from corral.kafka.replication.coordinators import coordinator_partition
 
 if TYPE_CHECKING:
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
 _TOPICS: Final = {0: OFFSETS, 1: TRANSACTIONS, 2: SHARE_GROUPS}
 """The internal topic by type of key. The leader of the key's partition is its coordinator."""
 _SEVERAL_KEYS: Final = 4
+_new_coordinator: Final = factory_of(FindCoordinator)
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,4 +61,4 @@ class FindCoordinatorHandlers:
         if endpoint is None:
             code = error or ErrorCode.COORDINATOR_NOT_AVAILABLE
             return FindCoordinator(key=key, node_id=-1, port=-1, error_code=code, error_message=None)
-        return FindCoordinator(key=key, node_id=leader, host=endpoint.host, port=endpoint.port, error_message=None)
+        return _new_coordinator(key=key, node_id=leader, host=endpoint.host, port=endpoint.port, error_message=None)

@@ -20,9 +20,10 @@ from corral.kafka.protocol.messages.cluster import (
     DescribeLogDirsTopic,
 )
 from corral.kafka.protocol.messages.common import PartitionError
+from corral.kafka.protocol.structs import factory_of
 from corral.kafka.replication.recopies import RecopyRefusedError
 from corral.system.errors import StorageError
-from corral.system.turns import in_turns
+from corral.system.turns import in_turns, slices
 
 if TYPE_CHECKING:
     from corral.kafka.log.dirs.directory import LogDirectory
@@ -34,6 +35,10 @@ if TYPE_CHECKING:
     from corral.kafka.server.stalled_disks import StalledDisks
 
 log: Final = logging.getLogger(__name__)
+
+_LOG_US: Final = 2
+_LOGS_AT_ONCE: Final = 500
+_new_partition: Final = factory_of(DescribeLogDirsPartition)
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,12 +68,17 @@ class LogDirHandlers:
             result.error_code = ErrorCode.KAFKA_STORAGE_ERROR
             return result
         topics: dict[str, DescribeLogDirsTopic] = {}
-        async for topic, index in in_turns(sorted(directory.logs), cost_us=5):
-            opened = directory.logs.get((topic, index))
-            if opened is not None and (wanted is None or (topic, index) in wanted):
+        keys = sorted(directory.logs if wanted is None else directory.logs.keys() & wanted)
+        async for some in in_turns(slices(keys, _LOGS_AT_ONCE), _LOGS_AT_ONCE * _LOG_US):
+            for key in some:
+                if (opened := directory.logs.get(key)) is None:
+                    continue
+                topic, index = key
+                if topic not in topics:
+                    topics[topic] = DescribeLogDirsTopic(name=topic)
                 lag = max(opened.high_watermark - opened.end_offset, 0)
-                size = DescribeLogDirsPartition(partition_index=index, partition_size=opened.size, offset_lag=lag)
-                topics.setdefault(topic, DescribeLogDirsTopic(name=topic)).partitions.append(size)
+                size = _new_partition(partition_index=index, partition_size=opened.size, offset_lag=lag)
+                topics[topic].partitions.append(size)
         for (topic, index), move in sorted(self.logs.moves.running.items()):
             if move.target is directory and (wanted is None or (topic, index) in wanted):
                 size = DescribeLogDirsPartition(

@@ -19,20 +19,23 @@ from corral.kafka.protocol.messages.data import (
     ListOffsetsPartitionResponse,
     ListOffsetsRequest,
     ListOffsetsResponse,
+    ListOffsetsTopic,
     ListOffsetsTopicResponse,
     OffsetForLeaderEpochEndOffset,
     OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
     OffsetForLeaderTopicResult,
 )
+from corral.kafka.protocol.structs import factory_of
 from corral.kafka.records.budget import Budget
 from corral.kafka.replication.log_summaries import summarize
+from corral.kafka.replication.partition import NO_EPOCH
 from corral.kafka.server.missing_replicas import missing_replica_error
 from corral.kafka.tiers.stores import StoreError
 from corral.system import timeouts
 from corral.system.disk.cold_reads import ColdReads, NotCachedError
 from corral.system.errors import StorageError
-from corral.system.turns import Steps, Turn, gather_in_turns, in_turns
+from corral.system.turns import Steps, Turn, gather_in_turns, in_turns, slices
 
 if TYPE_CHECKING:
     from corral.kafka.log.time_search import TimeSearch
@@ -54,6 +57,10 @@ _EPOCHS_SINCE: Final = 4
 _NOT_AVAILABLE_SINCE: Final = 5
 _PARTITION_US: Final = 15
 _SEARCH_US: Final = 100
+_END_US: Final = 2
+_AT_ONCE: Final = 1000
+"""Partitions that one step counts, or whose ends it looks up."""
+_new_result: Final = factory_of(ListOffsetsPartitionResponse)
 
 
 class Time(enum.IntEnum):
@@ -108,11 +115,20 @@ class LogOffsetHandlers:
     ) -> Steps[None]:
         """Put the results that are known at once into the response, and the other look-ups into ``pending``."""
         counts: Counter[PartitionKey] = Counter()
+        keys = ((topic.name, wanted.partition_index) for topic in message.topics for wanted in topic.partitions)
+        total = 0
+        for some in slices(keys, _AT_ONCE):
+            counts.update(some)
+            total += len(some)
+            yield len(some)
+        is_usual = message.replica_id == _CONSUMER and version >= _EPOCHS_SINCE and len(counts) == total
         for topic in message.topics:
-            for wanted in topic.partitions:
-                counts[topic.name, wanted.partition_index] += 1
-                yield 1
-        for topic in message.topics:
+            if is_usual and len(topic.partitions) <= _AT_ONCE:
+                ends = self._look_up_ends(topic, message.isolation_level)
+                if ends is not None:
+                    response.topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=ends))
+                    yield _END_US * (len(ends) + 1)
+                    continue
             results: list[ListOffsetsPartitionResponse] = []
             response.topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=results))
             yield 2
@@ -140,6 +156,32 @@ class LogOffsetHandlers:
                             result.summary = summarize(partition, wanted.summary)
                 results.append(result)
                 yield _PARTITION_US
+
+    def _look_up_ends(self, topic: ListOffsetsTopic, isolation_level: int) -> list[ListOffsetsPartitionResponse] | None:
+        """A shortcut for what monitors repeat: the first or last offsets of partitions that this broker leads.
+
+        Returns None if a partition needs anything else, such as an error or tiered storage.
+        """
+        partitions, tiers = self.replicas.topics.get(topic.name, {}), self.tiers
+        latest, earliest = Time.LATEST.value, Time.EARLIEST.value
+        results = []
+        for wanted in topic.partitions:
+            index, timestamp = wanted.partition_index, wanted.timestamp
+            partition = partitions.get(index)
+            if partition is None or partition.is_closed or not partition.is_leader:
+                return None
+            epoch = partition.leader_epoch
+            if wanted.current_leader_epoch not in (NO_EPOCH, epoch):
+                return None
+            if timestamp == latest and not partition.is_behind_last_leader:
+                offset = partition.visible_end(isolation_level)
+            elif timestamp == earliest and (tiers is None or tiers.find(partition) is None):
+                offset = _local_start(partition)
+                epoch = partition.log.leader_epochs.epoch_at(offset)
+            else:
+                return None
+            results.append(_new_result(partition_index=index, offset=offset, leader_epoch=epoch))
+        return results
 
     async def _finish(
         self, request: Request, response: ListOffsetsResponse, steps: Steps[None], pending: list[_Pending]
@@ -182,6 +224,12 @@ class LogOffsetHandlers:
                 results.append(result)
             topics.append(OffsetForLeaderTopicResult(topic=topic.topic, partitions=results))
         request.reply(OffsetForLeaderEpochResponse(topics=topics))
+
+
+def _local_start(partition: Partition) -> int:
+    """The first offset in the files of this broker that consumers can read."""
+    start, lost_end = partition.log.start_offset, partition.log.lost_head_end
+    return lost_end if lost_end > start and partition.gives_up_head else start
 
 
 class _Pending(NamedTuple):
@@ -270,7 +318,7 @@ class _Search:
             epoch = self.partition.leader_epoch if self.partition.is_leader else partition_log.leader_epochs.latest
             found = TimestampAndOffset(-1, self._upper_offset(), -1 if epoch is None else epoch)
         elif self.wanted.timestamp in (Time.EARLIEST, Time.EARLIEST_LOCAL):
-            start = max(partition_log.start_offset, partition_log.lost_head_end if self.partition.gives_up_head else 0)
+            start = _local_start(self.partition)
             found = TimestampAndOffset(-1, start, partition_log.leader_epochs.epoch_at(start))
         return self._result(found)
 

@@ -32,6 +32,7 @@ from corral.kafka.protocol.messages.cluster import (
     MetadataResponseTopic,
 )
 from corral.kafka.protocol.primitives import NO_UUID
+from corral.kafka.protocol.structs import factory_of
 from corral.kafka.security.acls import Operation, ResourceType
 from corral.kafka.server.requests.authorization import cluster_operations
 from corral.system.turns import Steps, Turn, gather_in_turns
@@ -63,6 +64,8 @@ _LISTENER_ERRORS_SINCE: Final = 6
 _NULL_NAME_SINCE: Final = 12
 _BROKERS_ONLY: Final = 1
 _CONTROLLERS_ONLY: Final = 2
+
+_new_page_partition: Final = factory_of(DescribeTopicPartitionsResponsePartition)
 
 
 @dataclass(frozen=True, slots=True)
@@ -272,7 +275,7 @@ class MetadataHandlers:
         for index in range(indexes.start, min(indexes.stop, cache.partition_count(name))):
             state = topic.partitions.get(index)
             # The controller has not announced a partition whose replicas have all been offline since its creation.
-            partition = DescribeTopicPartitionsResponsePartition(partition_index=index, leader_id=-1)
+            partition = _new_page_partition(partition_index=index, leader_id=-1)
             partition.eligible_leader_replicas = partition.last_known_elr = []
             if state is not None:
                 partition.leader_id = state.leader if cache.endpoint(state.leader, request.listener) else -1

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
-from corral.system.turns import in_turns, slices
+from corral.system.turns import Turn, slices
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
@@ -91,10 +91,11 @@ class Request:
 
     async def reply_with_list(self, response: Message, field: str, entries: Iterable[object]) -> None:
         """Reply with a long list in ``field``. Entries are taken and filtered in turns; None stands for no entry."""
-        kept = []
-        async for some in in_turns(slices(entries, _LISTED_AT_ONCE), _LISTED_AT_ONCE * _LISTED_US):
+        kept, turn = [], Turn()
+        for some in slices(entries, _LISTED_AT_ONCE):
             setattr(response, field, [entry for entry in some if entry is not None])
             self.apply_amendments(response)
             kept += getattr(response, field)
+            await turn.spend(len(some) * _LISTED_US)
         setattr(response, field, kept)
         self.reply_amended(response)

@@ -1,4 +1,4 @@
-"""Handles a large request as a series of small ones, one in each turn of the event loop, and joins their responses.
+"""Handles a large request as a series of small ones, in turns of the event loop, and joins their responses.
 
 Authorization and handlers see only the small requests, so they need not take turns themselves. This works for requests
 whose items are independent of each other.
@@ -6,12 +6,10 @@ whose items are independent of each other.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
-from copy import copy
 from typing import Any, Final, NamedTuple
 
-from corral.kafka.protocol.chunks import check_response_size
+from corral.kafka.protocol.chunks import check_response_size, encoding_us
 from corral.kafka.protocol.codec import Encoded
 from corral.kafka.protocol.messages import (
     configs,
@@ -27,7 +25,7 @@ from corral.kafka.protocol.messages import (
     transactions,
 )
 from corral.kafka.protocol.schema import Message, Struct
-from corral.system.turns import Turn, slices
+from corral.system.turns import TURN_US, Turn, slices
 
 
 class Split(NamedTuple):
@@ -90,6 +88,14 @@ SPLITS: Final[Mapping[type[Message], Sequence[Split]]] = {
 }
 """A request has several entries if its versions use different arrays."""
 
+_DESCRIBING: Final = (
+    consumer_groups.ConsumerGroupDescribeRequest,
+    groups.DescribeGroupsRequest,
+    groups.FindCoordinatorRequest,
+)
+"""Requests whose work grows with the size of their response."""
+_PIECE_US: Final = 30
+
 
 def find_split(message: Message) -> Split | None:
     """How a request has to be split; None if it is small or cannot be split."""
@@ -115,10 +121,10 @@ def _count(elements: Sequence[Any], path: Sequence[str], size: int) -> int:
 
 def _pieces(whole: Any, path: Sequence[str], size: int) -> Iterator[Any]:
     """Copies of a structure, each with at most ``size`` of its items."""
-    for some in _element_lists(getattr(whole, path[0]), path[1:], size):
-        piece = copy(whole)
-        setattr(piece, path[0], some)
-        yield piece
+    values = {name: getattr(whole, name) for name in whole._fields}
+    for some in _element_lists(values[path[0]], path[1:], size):
+        values[path[0]] = some
+        yield type(whole)(**values)
 
 
 def _element_lists(elements: Sequence[Any], path: Sequence[str], size: int) -> Iterator[list[Any]]:
@@ -160,6 +166,20 @@ def _differ_only_in(one: Struct, other: Struct, fields: Sequence[str]) -> bool:
     return all(getattr(one, name) == getattr(other, name) for name in one._fields if name not in fields)
 
 
+def _cost_us(piece: Message, results: list[Any]) -> int:
+    """The cost of a piece, apart from encoding. It takes a whole turn unless the size of its results shows its work."""
+    if isinstance(piece, configs.DescribeConfigsRequest):
+        shows_work = not piece.resources[0].configuration_keys
+    else:
+        shows_work = isinstance(piece, _DESCRIBING)
+    if not shows_work:
+        return TURN_US
+    for result in results:
+        if result.error_code:  # authorization may have emptied a large result
+            return TURN_US
+    return _PIECE_US
+
+
 async def handle_in_pieces(
     message: Message,
     version: int,
@@ -173,19 +193,29 @@ async def handle_in_pieces(
     encoded: list[Encoded] = []
     encoded_bytes = 0
     results: list[Struct] = []
+    field, *inner = split.results
     for piece in _pieces(message, split.items, split.size):
         if "timeout_ms" in piece._fields:
             piece.timeout_ms = max(piece.timeout_ms - (now_ms() - begun_ms), 0)
         response = await handle(piece)
         if getattr(response, "error_code", 0):
             return response
-        _join(results, getattr(response, split.results[0]), split.results[1:])
-        # Encoded results need a tenth of the memory. The last result stays, because the next piece may continue it.
-        for result in results[:-1]:
-            encoded.append(await turn.run(Encoded.in_steps(result, version, is_flexible=version in response.FLEXIBLE)))
-            encoded_bytes += len(encoded[-1].data)
+        more, is_flexible = getattr(response, field), version in response.FLEXIBLE
+        cost_us = _cost_us(piece, more)
+        _join(results, more, inner)
+        # Encoded results need a tenth of the memory. The last result stays if the next piece may continue it.
+        complete, results = (results[:-1], results[-1:]) if inner else (results, [])
+        if (small := Encoded.at_once(complete, version, is_flexible=is_flexible)) is not None:
+            size = sum([len(each.data) for each in small])
+            encoded += small
+            encoded_bytes += size
             check_response_size(encoded_bytes)
-        del results[:-1]
-        await asyncio.sleep(0)
-    setattr(response, split.results[0], [*encoded, *results])
+            cost_us += encoding_us(size)
+        else:
+            for result in complete:
+                encoded.append(await turn.run(Encoded.in_steps(result, version, is_flexible=is_flexible)))
+                encoded_bytes += len(encoded[-1].data)
+                check_response_size(encoded_bytes)
+        await turn.spend(cost_us)
+    setattr(response, field, [*encoded, *results])
     return response

@@ -308,7 +308,7 @@ class RandomOperator:
             self._start()
             for table in self._hidden:
                 # Nothing tells a task of a table that its user cannot see, and that never changes.
-                self._source.run(f"INSERT IGNORE INTO {self._name}.{table} (id) VALUES ({next(self._numbers)})")
+                self._insert_a_row(table)
             cause = self._settle() or self._verify()
             self.outcomes["failed" if cause else "right"] += 1
             if cause:
@@ -319,6 +319,12 @@ class RandomOperator:
                 assert cause is None, f"the advice has not helped: {cause}"
             self._mistakes &= {"privilege"} if self._hidden else set()
             self._is_unnoticeable = False
+
+    def _insert_a_row(self, table):
+        # MariaDB's JSON is LONGTEXT with a CHECK, which the implicit default fails in spite of IGNORE.
+        columns = self._source.run(f"SHOW COLUMNS FROM {self._name}.{table} WHERE Type = 'longtext' AND `Null` = 'NO'")
+        values = "".join(f", {column} = '1'" for column, *_ in columns)
+        self._source.run(f"INSERT IGNORE INTO {self._name}.{table} SET id = {next(self._numbers)}{values}")
 
     def _settle(self):
         """Wait until the task has nothing left to do. Returns the reason if it has failed."""

@@ -74,11 +74,20 @@ class SchemaGuard:
             reason = await self._find_collision() or await self._find_replaced() if name in topics else None
             return {name: f"{name} {reason}"} if reason else {}
 
-    async def repair(self) -> None:
-        """Undo the registrations that have collided with those of the target's registry."""
+    async def repair(self, entries: Entries) -> Entries | None:
+        """Undo the registrations that have collided with those of the target's registry.
+
+        Returns the state records after that, or None if nothing has collided.
+        """
         async with self._lock:
-            if await self._theirs.repair():
-                self._check.forget()
+            if not self._theirs.needs_repair:
+                return None
+            # Earlier copies may use what is removed, so register_copied has to search them again.
+            searched = {key: None for key in entries if key[0] == _REGISTERED}
+            await self._write_state(searched)
+            await self._theirs.repair()
+            self._check.forget()
+        return {key: value for key, value in entries.items() if key not in searched}
 
     def expect(self, copied: Container[str]) -> None:
         """Take note of the topics that are copied now. With the registry's, all ids arrive."""

@@ -37,6 +37,10 @@ if TYPE_CHECKING:
 
 _RETRY_REFRESHES: Final = 6
 """Partitions that cannot be copied are tried again at every sixth refresh."""
+_SCHEMAS_REMOVED: Final = (
+    "the target's registry has given out an id or a version that this run had registered, so consumers may misread"
+    " copied records. Run again with --register-schemas, which checks them"
+)
 _WITH_COPIES: Final = (TopicState.COPYING, TopicState.PROMOTED)
 
 log = logging.getLogger("corral.move")
@@ -155,7 +159,10 @@ class Worker:
         """Prepare the target for what the source has now. Raises CopyError, ClientError."""
         fetched_ends = {partition: offsets.stop for partition, offsets in self.counts.left.items()}
         observed = await observe(self._source, self._target, self.state, fetched_ends, self._schemas)
-        await self._schemas.repair()
+        if (entries := await self._schemas.repair(observed.entries)) is not None:
+            observed = replace(observed, entries=entries)
+            if self._unregistered is not None:
+                self._unregistered = [*self._unregistered, _SCHEMAS_REMOVED]
         await self._performer.perform(decide(observed, self.state))
         if self._unregistered is None:
             await self._register_copied(observed)

@@ -322,6 +322,17 @@ def test_the_next_command_repairs_what_a_killed_one_has_registered(
         assert (served["common", 1], served["orders-value", 1]) == ((4, ORDER), (3, wrapper))
 
 
+def test_a_run_fails_if_its_repair_takes_the_schema_of_copied_records(brokers, move):
+    source, target = brokers
+    register(source, 2, ORDER)
+    register(target, 1, avro("First"), "first")
+    write(source, (None, framed(2)))
+    move("run", "--once", "--register-schemas")
+    register(target, 2, REFUND, "refunds-value")
+    for _ in range(2):
+        assert "an earlier run has copied orders" in move("run", "--once", "--register-schemas", status=1)
+
+
 @pytest.mark.parametrize("topic", ["orders", "*"])
 def test_a_schema_that_is_registered_during_a_run_is_checked(brokers, move, monkeypatch, topic):
     source, target = brokers

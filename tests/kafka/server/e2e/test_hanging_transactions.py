@@ -391,6 +391,50 @@ async def test_a_leader_that_flushes_does_not_assume_that_the_coordinator_does(t
         assert (await site.undecided(), site.log.last_stable_offset) == ([forgotten], forgotten)
 
 
+@pytest.mark.slow
+async def test_a_lost_replica_of_the_journal_proves_nothing_after_a_later_kill(tmp_path, monkeypatch):
+    settings = {"transaction_state_log_replication_factor": 2, "transaction_state_log_min_isr": 1}
+    settings |= {"replica_lag_time_max_ms": 2000, "auto_leader_rebalance_enable": "false"}
+    async with broker_cluster(tmp_path, brokers=1, log_flush_interval_messages=1, **settings) as cluster:
+        await cluster.create("t", replicas=1)
+        await cluster.start(2, log_flush_interval_messages=1000)
+        site = Site(cluster, 1, coordinator=2)
+        own, journal = (tmp_path / f"logs-{each}" / JOURNAL for each in (1, 2))
+        await site.retry(FindCoordinatorRequest(key="x", key_type=1), 3, lambda each: each.error_code)
+        await until(lambda: cluster.is_whole(TRANSACTIONS))
+        await cluster.stop(1)
+        await cluster.start(1)
+        await until(lambda: cluster.is_whole("t") and cluster.is_whole(TRANSACTIONS))
+        await site.initialize()
+        site.forget_beginning(monkeypatch)
+        complete = TransactionCoordinator._complete
+
+        def write_back_and_complete(*arguments):
+            shutil.copytree(journal, tmp_path / "written")
+            complete(*arguments)
+
+        await site.write()
+        with monkeypatch.context() as patch:
+            patch.setattr(TransactionCoordinator, "_complete", write_back_and_complete)
+            await site.end(True)
+        forgotten = await site.write()
+        await cluster.kill(2, session_ends=True)
+        await cluster.kill(1, session_ends=True)
+        shutil.rmtree(journal)
+        (tmp_path / "written").rename(journal)
+        shutil.rmtree(own)
+        with monkeypatch.context() as patch:
+            patch.setattr(FileSystem, "page_cache_id", lambda *_: "the second boot")
+            await cluster.start(1)
+            await cluster.start(2, log_flush_interval_messages=1000)
+            for look in ("after the power failure", "after a kill"):
+                await asyncio.sleep(60)
+                state = await site.undecided(), site.log.last_stable_offset, site.log.aborted_transactions(0, 99)
+                assert state == ([forgotten], forgotten, []), look
+                await cluster.kill(1, session_ends=True)
+                await cluster.start(1)
+
+
 async def damage_doubts(site):
     await site.cluster.stop(1)
     (path,) = site.cluster.directory.rglob(doubts.FILE)

@@ -31,6 +31,8 @@ class _Content(NamedTuple):
     """Where logs ended after the last failure, as long as a transaction from before it is open."""
     unflushed_ends: Mapping[PartitionKey, int]
     """The same for the last failure that may have taken an acknowledged marker."""
+    generation: int = 0
+    """The one that began after the first failure from which a transaction is open; 0 if that is not known."""
 
     def encode(self) -> bytes:
         fields = {
@@ -38,6 +40,7 @@ class _Content(NamedTuple):
             "producer_ids_end": self.producer_ids_end,
             "log_ends": [(*key, end) for key, end in sorted(self.log_ends.items())],
             "unflushed_ends": [(*key, end) for key, end in sorted(self.unflushed_ends.items())],
+            "generation": self.generation,
         }
         body = json.dumps(fields).encode()
         return b"%08x\n%b\n" % (zlib.crc32(body), body)
@@ -57,7 +60,7 @@ class _Content(NamedTuple):
         # Older versions write only the first list.
         lists = fields["log_ends"], fields.get("unflushed_ends", fields["log_ends"])
         ends, unflushed = ({(topic, index): end for topic, index, end in rows} for rows in lists)
-        return cls(fields["producer_ids_end"], ends, unflushed)
+        return cls(fields["producer_ids_end"], ends, unflushed, fields.get("generation", 0))
 
 
 class Doubts:
@@ -70,6 +73,7 @@ class Doubts:
         logs: Mapping[PartitionKey, PartitionLog],
         failed: Collection[PartitionKey],
         flushed: Collection[PartitionKey],
+        generation: int,
     ) -> None:
         """``failed`` are the logs that this start has found after a power failure or a loss.
 
@@ -79,11 +83,20 @@ class Doubts:
         self._writer = CheckpointWriter(directory / FILE, filesystem, last)
         if last is None:
             last, failed, flushed = _Content(LONG_MAX, {}, {}), logs, ()
+        ends = _ends_in_doubt(last.log_ends, failed, logs)
+        if _ends_in_doubt(last.log_ends, (), logs):
+            generation = last.generation
         self._content = _Content(
             LONG_MAX if failed else last.producer_ids_end,
-            _ends_in_doubt(last.log_ends, failed, logs),
+            ends,
             _ends_in_doubt(last.unflushed_ends, [key for key in failed if key not in flushed], logs),
+            generation if ends else 0,
         )
+
+    @property
+    def generation(self) -> int:
+        """The one that began after the first failure from which a transaction is open; 0 if that is not known."""
+        return self._content.generation
 
     def has_transaction(self, key: PartitionKey, start_offset: int) -> bool:
         """Whether a transaction was open at a failure, which may have taken its marker or its coordinator's records."""

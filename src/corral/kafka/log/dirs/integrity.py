@@ -112,7 +112,7 @@ class DirectoryIntegrity:
         has_all_writes = (was_clean or has_page_cache) and not is_old_copy
         failed = [key for key, opened in logs.items() if opened.has_lost_records or not has_all_writes]
         flushed = () if last is None or is_old_copy else _find_flushed(last, start, logs)
-        self.doubts = Doubts(directory, filesystem, logs, failed, flushed)
+        self.doubts = Doubts(directory, filesystem, logs, failed, flushed, start.generation)
         if start.last_generation and not start.last_directory_ids:
             # The metadata is the old copy, and the broker has reported that.
             return
@@ -141,10 +141,10 @@ class DirectoryIntegrity:
         """A log that the start has not found has nothing of earlier generations."""
         return self._incidents.get(key, Incidents(replaced=self._start.generation))
 
-    def has_kept_records(self, key: PartitionKey) -> bool:
-        """Whether a log has gone through an unclean stop without a loss, and has had no other incident since."""
+    def has_kept_records(self, key: PartitionKey, generation: int) -> bool:
+        """Whether a log has lost nothing in the unclean stop before a generation, or since."""
         incidents = self.incidents(key)
-        return max(incidents.truncated, incidents.replaced) < incidents.killed
+        return max(incidents.truncated, incidents.replaced) < generation <= incidents.killed
 
     @property
     def has_current_metadata(self) -> bool:

@@ -119,8 +119,9 @@ class HangingTransactions:
         if history.transactional_id is None or not count:
             return False
         key = TRANSACTIONS, coordinator_partition(history.transactional_id, count)
+        failures = [each.generation for each in self._doubts if each.has_transaction(partition, start_offset)]
         return not any(each.may_lack_marker(partition, start_offset) for each in self._doubts) and any(
-            each.logs[key].config.flush_messages == 1 and each.integrity.has_kept_records(key)
+            each.logs[key].config.flush_messages == 1 and each.integrity.has_kept_records(key, min(failures, default=0))
             for each in self._directories
             if each.integrity is not None and key in each.logs
         )

@@ -570,6 +570,38 @@ def test_a_table_with_a_key_that_has_got_rows_is_compared(shop, caplog):
     task.stops(r"not a copy: 1 rows are changed \(`id` = 20\):")
 
 
+@pytest.mark.parametrize(
+    ("change", "remedy"),
+    [
+        ("ADD w INT NOT NULL", "DROP w"),
+        ("PARTITION BY RANGE (id) (PARTITION p VALUES LESS THAN (4))", "REMOVE PARTITIONING"),
+        ("ADD CONSTRAINT small CHECK (id < 4)", "DROP CHECK small"),
+    ],
+    ids=["no default", "no partition", "check"],
+)
+def test_a_row_that_does_not_fit_the_table_names_its_statement_and_is_retried(shop, change, remedy):
+    task = shop(*KEYED, pair=(MYSQL, MYSQL))
+    task.copy()
+    task.write("INSERT INTO t VALUES (4, 2)")
+    task.tamper(f"ALTER TABLE t {change}")
+    with task, pytest.raises(UnreachableError, match=rf"INSERT INTO `{task.name}`.`t`.*changed by others"):
+        task.wait(lambda: False)
+    task.tamper(f"ALTER TABLE t {remedy}")
+    task.copy()
+
+
+def test_a_table_that_is_reloaded_with_a_later_column_gets_a_snapshot_after_its_drop(shop):
+    task = shop(*KEYED, pair=(MYSQL, MYSQL))
+    task.copy()
+    task.write("INSERT INTO t VALUES (4, 2)", "ALTER TABLE t ADD w INT NOT NULL")
+    task.tamper("DROP TABLE t", "CREATE TABLE t (id INT PRIMARY KEY, v INT, w INT NOT NULL)")
+    task.tamper("INSERT INTO t VALUES (1, NULL, 0), (2, NULL, 0), (3, NULL, 0), (4, 2, 0)")
+    with task, pytest.raises(UnreachableError, match=r"'w' doesn't have a default value: INSERT.*or drop it"):
+        task.wait(lambda: False)
+    task.tamper("DROP TABLE t")
+    task.copy()
+
+
 def test_a_rewind_does_not_end_the_comparison_of_a_reloaded_table(shop):
     task = shop(*KEYED)
     task.copy()

@@ -35,6 +35,8 @@ BEGIN: Final = (b"BEGIN", b"SET SESSION wait_timeout = 40")
 COMMIT: Final = (b"COMMIT", b"SET SESSION wait_timeout = 86400")
 _CHANGED: Final = "the target would change a value"
 _TOO_LARGE: Final = 1153
+_OF_DEFINITION: Final = (1364, 1526, 3819)
+"""The table has a further column without a default, no partition for the row, or a CHECK that refuses it."""
 _DATA_EXCEPTION: Final = "22"
 """The class of SQLSTATE."""
 _ENDS_TRANSACTION: Final = (1205, 1213)
@@ -259,6 +261,13 @@ def _raise_explained(error: pymysql.DatabaseError, statement: bytes) -> NoReturn
         raise ConflictError(f"{error.args[1]}: {_shown(statement)}") from error
     if error.args[0] == COLLISION:
         raise CollisionError(_shown(statement)) from error
+    if error.args[0] in _OF_DEFINITION:
+        # The server's text names no table. The class stays, so that the task retries until the table is corrected.
+        raise type(error)(
+            error.args[0],
+            f"{error.args[1]}: {_shown(statement)}. The target was changed by others, or its table differs from the"
+            " source's: correct it there, or drop it if the task takes snapshots",
+        ) from error
     raise error
 
 

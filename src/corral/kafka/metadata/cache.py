@@ -36,7 +36,7 @@ class TopicMetadata:
         self.topic_id = topic_id
         self.partitions: Shared[dict[int, UpdateMetadataPartitionState]] = {}
         self.encoded: dict[Hashable, Any] = {}
-        """Its encoded parts of Metadata responses, kept until the topic or a broker changes."""
+        """Its encoded parts of responses, kept until the topic or a broker changes."""
 
     def __repr__(self) -> str:
         return f"<TopicMetadata {self.name}, {len(self.partitions)} partitions>"

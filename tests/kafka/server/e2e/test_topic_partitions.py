@@ -6,6 +6,7 @@ from corral.kafka.protocol.messages.cluster import (
     DescribeTopicPartitionsRequest,
     DescribeTopicPartitionsTopicRequest,
 )
+from corral.kafka.protocol.messages.topics import CreatePartitionsRequest, CreatePartitionsTopic
 from corral.kafka.security.acls import Entry, Operation, Pattern, Permission, ResourceType
 from corral.kafka.security.authorizer import ACL_AUTHORIZER
 from tests.support.kafka.running_broker import KafkaConnection, run, running_broker
@@ -50,5 +51,34 @@ def test_pages(tmp_path):
             )
             for cursor in ("c", 0), ("a", -1):
                 assert await page(client, "a", cursor=cursor) == ([("a", ErrorCode.INVALID_REQUEST)], None)
+
+    run(test())
+
+
+def test_a_repeated_request_shows_each_change(tmp_path):
+    async def test():
+        settings = {"authorizer_class_name": ACL_AUTHORIZER, "allow_everyone_if_no_acl_found": "true"}
+        async with running_broker(tmp_path, **settings) as services, await KafkaConnection.open(services) as client:
+            metadata = services.broker.metadata
+            request = DescribeTopicPartitionsRequest(topics=[DescribeTopicPartitionsTopicRequest(name="a")])
+
+            async def describe():
+                first, second = [(await client.ask(request, 0)).topics[0] for _ in range(2)]
+                assert first == second
+                return first.topic_authorized_operations, [partition.leader_id for partition in first.partitions]
+
+            await client.create_topic("a", 2)
+            await until(lambda: metadata.partition_total == 2)
+            operations, (leader, _) = await describe()
+            assert await page(client, "a", limit=1) == ([("a", [0])], ("a", 1))
+
+            more = CreatePartitionsTopic(name="a", count=3, assignments=None)
+            await client.ask(CreatePartitionsRequest(topics=[more]), 1)
+            await until(lambda: metadata.partition_total == 3)
+            assert await describe() == (operations, [leader] * 3)
+
+            only_describe = Entry("User:*", "*", Operation.DESCRIBE, Permission.ALLOW)
+            await services.broker.identity.acls.add(Pattern(ResourceType.TOPIC, "a"), [only_describe])
+            assert await describe() == (1 << Operation.DESCRIBE, [leader] * 3)
 
     run(test())

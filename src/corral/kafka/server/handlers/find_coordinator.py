@@ -12,6 +12,8 @@ from corral.kafka.protocol.structs import factory_of
 from corral.kafka.replication.coordinators import coordinator_partitions
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable
+
     from corral.kafka.metadata.cache import MetadataCache
     from corral.kafka.protocol.messages.brokers import UpdateMetadataEndpoint
     from corral.kafka.server.coordinators.topics import CoordinatorTopics
@@ -30,14 +32,20 @@ class FindCoordinatorHandlers:
     coordinator_topics: CoordinatorTopics
     metadata: MetadataCache
 
-    async def find_coordinator(self, request: Request, message: FindCoordinatorRequest) -> None:
+    def find_coordinator(self, request: Request, message: FindCoordinatorRequest) -> Awaitable[None] | None:
         """The first request for a kind of coordinator creates its topic."""
-        topic = _TOPICS.get(message.key_type)
-        keys = message.coordinator_keys if request.version >= _SEVERAL_KEYS else [message.key]
-        error = ErrorCode.NONE if topic else ErrorCode.INVALID_REQUEST
+        topic = _TOPICS.get(message.key_type, "")
         if topic and not self.metadata.partition_count(topic):
-            error = await self.coordinator_topics.create(topic)
-        found = self._find(request, topic or "", keys, error)
+            return self._create_and_reply(request, message, topic)
+        self._reply(request, message, topic, ErrorCode.NONE if topic else ErrorCode.INVALID_REQUEST)
+        return None
+
+    async def _create_and_reply(self, request: Request, message: FindCoordinatorRequest, topic: str) -> None:
+        self._reply(request, message, topic, await self.coordinator_topics.create(topic))
+
+    def _reply(self, request: Request, message: FindCoordinatorRequest, topic: str, error: ErrorCode) -> None:
+        keys = message.coordinator_keys if request.version >= _SEVERAL_KEYS else [message.key]
+        found = self._find(request, topic, keys, error)
         if request.version >= _SEVERAL_KEYS:
             request.reply(FindCoordinatorResponse(coordinators=found))
             return

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Hashable, Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
@@ -206,15 +206,9 @@ class MetadataHandlers:
         """The result for a topic. It is encoded once for all clients with the same request and ACLs."""
         operations = self._topic_operations(request, topic.name)
         key = request.version, request.listener, operations
-        encoded: Encoded | None = topic.encoded.get(key)
-        if encoded is None:
-            # A change of the topic between two turns removes the key. Then the result must not be cached.
-            topic.encoded[key, turn] = None
-            encoded = await turn.run(_encode(self.metadata, topic, request, operations))
-            if (key, turn) in topic.encoded:
-                del topic.encoded[key, turn]
-                topic.encoded[key] = encoded
-        return encoded
+        return topic.encoded.get(key) or await _keep(
+            topic, key, turn.run(_encode(self.metadata, topic, request, operations))
+        )
 
     async def describe_partitions(self, request: Request, message: DescribeTopicPartitionsRequest) -> None:
         """One page of partitions, by topic name and index, from the request's cursor on."""
@@ -238,10 +232,10 @@ class MetadataHandlers:
                 continue
             index = first_index if name == first_name else 0
             if room and (named or name in self.metadata.topics):
-                described = await self._describe_page(request, name, range(index, index + room), turn)
-                response.topics.append(described)
-                room -= len(described.partitions)
-                index += len(described.partitions)
+                end = max(index, min(index + room, self.metadata.partition_count(name)))
+                response.topics.append(await self._describe_page(request, name, range(index, end), turn))
+                room -= end - index
+                index = end
                 if room or index >= self.metadata.partition_count(name):
                     continue
             if not room:
@@ -260,22 +254,36 @@ class MetadataHandlers:
             request, Operation.DESCRIBE, ResourceType.TOPIC, name, api="DescribeTopicPartitions"
         )
 
-    async def _describe_page(
-        self, request: Request, name: str, indexes: range, turn: Turn
-    ) -> DescribeTopicPartitionsResponseTopic:
+    async def _describe_page(self, request: Request, name: str, indexes: range, turn: Turn) -> Any:
+        """A whole topic is encoded once for all clients with the same request and ACLs."""
+        operations, topic = self._authorized_operations(request, name), self.metadata.topics.get(name)
+        if topic is None:
+            return DescribeTopicPartitionsResponseTopic(
+                error_code=_missing_topic_error(name),
+                name=name,
+                is_internal=name in INTERNAL_TOPICS,
+                topic_authorized_operations=operations,
+            )
+        if len(indexes) < len(topic.partitions):
+            # Clients choose the limits of a part, so keeping parts would need unbounded memory.
+            return await self._encode_page(request, topic, indexes, operations, turn)
+        key = DescribeTopicPartitionsResponse, request.version, request.listener, operations
+        return topic.encoded.get(key) or await _keep(
+            topic, key, self._encode_page(request, topic, indexes, operations, turn)
+        )
+
+    async def _encode_page(
+        self, request: Request, topic: TopicMetadata, indexes: range, operations: int, turn: Turn
+    ) -> Encoded:
         cache = self.metadata
         described = DescribeTopicPartitionsResponseTopic(
-            name=name,
-            is_internal=name in INTERNAL_TOPICS,
-            topic_authorized_operations=self._authorized_operations(request, name),
+            name=topic.name,
+            topic_id=topic.topic_id,
+            is_internal=topic.name in INTERNAL_TOPICS,
+            topic_authorized_operations=operations,
         )
-        topic = cache.topics.get(name)
-        if topic is None:
-            described.error_code = _missing_topic_error(name)
-            return described
-        described.topic_id = topic.topic_id
         reachable = _reachable_brokers(cache, request.listener)
-        for index in range(indexes.start, min(indexes.stop, cache.partition_count(name))):
+        for index in indexes:
             state = topic.partitions.get(index)
             if state is None:
                 # The controller has not announced a partition whose replicas have all been offline since its creation.
@@ -298,11 +306,10 @@ class MetadataHandlers:
                 await asyncio.sleep(0)
                 reachable = _reachable_brokers(cache, request.listener)
         await turn.spend(len(cache.brokers) // _BROKERS_PER_US)
-        return described
+        return await turn.run(Encoded.in_steps(described, request.version, is_flexible=True))
 
-    async def describe_cluster(self, request: Request, message: DescribeClusterRequest) -> None:
+    def describe_cluster(self, request: Request, message: DescribeClusterRequest) -> Awaitable[None] | None:
         """Describe the brokers and the controller."""
-        cache = self.metadata
         if message.endpoint_type != _BROKERS_ONLY:
             code = ErrorCode.UNSUPPORTED_ENDPOINT_TYPE
             text = f"Unsupported endpoint type {message.endpoint_type}"
@@ -312,13 +319,22 @@ class MetadataHandlers:
                     "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER"
                 )
             request.reply(DescribeClusterResponse(error_code=code, error_message=text))
-            return
-        brokers = [
+            return None
+        if message.include_fenced_brokers:
+            return self._describe_with_stopped(request, message)
+        self._reply_with_cluster(request, message, self._live_brokers(request))
+        return None
+
+    def _live_brokers(self, request: Request) -> list[DescribeClusterBroker]:
+        return [
             DescribeClusterBroker(broker_id=broker_id, host=endpoint.host, port=endpoint.port, rack=rack)
-            for broker_id, endpoint, rack in _brokers(cache, request.listener)
+            for broker_id, endpoint, rack in _brokers(self.metadata, request.listener)
         ]
+
+    async def _describe_with_stopped(self, request: Request, message: DescribeClusterRequest) -> None:
+        brokers = self._live_brokers(request)
         try:
-            stopped = await stopped_brokers(self.zookeeper, cache.brokers) if message.include_fenced_brokers else {}
+            stopped = await stopped_brokers(self.zookeeper, self.metadata.brokers)
         except KeeperError as error:
             request.reply(DescribeClusterResponse(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message=str(error)))
             return
@@ -328,7 +344,12 @@ class MetadataHandlers:
             for each in last.endpoints
             if each.listener == request.listener
         ]
-        with_operations = message.include_cluster_authorized_operations
+        self._reply_with_cluster(request, message, brokers)
+
+    def _reply_with_cluster(
+        self, request: Request, message: DescribeClusterRequest, brokers: list[DescribeClusterBroker]
+    ) -> None:
+        cache, with_operations = self.metadata, message.include_cluster_authorized_operations
         request.reply(
             DescribeClusterResponse(
                 cluster_id=self.cluster_id,
@@ -337,6 +358,20 @@ class MetadataHandlers:
                 cluster_authorized_operations=CLUSTER_OPERATIONS if with_operations else NOT_REQUESTED,
             )
         )
+
+
+async def _keep(topic: TopicMetadata, key: Hashable, encoding: Awaitable[Encoded]) -> Encoded:
+    """Cache an encoded result for a topic, unless the topic changes while it is made."""
+    # A change of the topic between two turns removes this entry.
+    unchanged = object()
+    topic.encoded[unchanged] = None
+    try:
+        encoded = await encoding
+        if unchanged in topic.encoded:
+            topic.encoded[key] = encoded
+        return encoded
+    finally:
+        topic.encoded.pop(unchanged, None)
 
 
 def _missing_topic_error(name: str) -> ErrorCode:

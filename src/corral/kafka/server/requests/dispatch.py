@@ -21,7 +21,9 @@ from corral.kafka.protocol.messages.brokers import (
     StopReplicaRequest,
     UpdateMetadataRequest,
 )
-from corral.kafka.protocol.messages.cluster import ApiVersion, ApiVersionsResponse
+from corral.kafka.protocol.messages.cluster import ApiVersion, ApiVersionsResponse, DescribeClusterRequest
+from corral.kafka.protocol.messages.groups import FindCoordinatorRequest
+from corral.kafka.protocol.messages.share_groups import ShareAcknowledgeRequest, ShareFetchRequest
 from corral.kafka.protocol.messages.transactions import WriteTxnMarkersRequest
 from corral.kafka.protocol.primitives import LimitError, ProtocolError, Reader, skip_tags
 from corral.kafka.quotas.throttling import HANDLING_TIME
@@ -76,6 +78,8 @@ _OF_BROKERS: Final = {
     )
 }
 """Only brokers send these."""
+_UNCHARGED: Final = {DescribeClusterRequest, FindCoordinatorRequest, ShareAcknowledgeRequest, ShareFetchRequest}
+"""Their handlers save the cost of a task. With quotas they get one, so that ``request_percentage`` omits their work."""
 _DECODED_AT_ONCE_BYTES: Final = 8192
 """A larger request is decoded in turns."""
 _HUGE_BYTES: Final = 128 << 10
@@ -254,7 +258,10 @@ class Dispatcher:
         return self._authorizer is None or admit(self._metadata, self._authorizer, request)
 
     def _call_handler(self, request: Request) -> Awaitable[None] | None:
-        return self._table[request.message.API_KEY](request, request.message)
+        handler = self._table[request.message.API_KEY]
+        if self._throttling.is_active and type(request.message) in _UNCHARGED:
+            return _call_later(handler, request)
+        return handler(request, request.message)
 
     def _start(self, responder: Responder, work: Awaitable[None]) -> None:
         """Go on with a request in a task."""
@@ -286,6 +293,11 @@ class Dispatcher:
         response.write(out, 0)
         struct.pack_into(">ii", out, 0, len(out) - 4, correlation_id)
         answer.send((out,))
+
+
+async def _call_later(handler: Handler, request: Request) -> None:
+    if (rest := handler(request, request.message)) is not None:
+        await rest
 
 
 def _request(responder: Responder, message: Message, send: Callable[[Message | bytes], None]) -> Request:

@@ -78,11 +78,6 @@ class ShareFetchHandlers:
 
     def fetch(self, request: Request, message: ShareFetchRequest) -> Awaitable[None] | None:
         """Take over acknowledgements, then wait until records are available or the client's time is over."""
-        if self.throttling.is_active:
-            return _uncharged(self._fetch, request, message)
-        return self._fetch(request, message)
-
-    def _fetch(self, request: Request, message: ShareFetchRequest) -> Awaitable[None] | None:
         batches = _acknowledgements(message.topics)
         try:
             _check_fetch(message, has_acknowledgements=bool(batches))
@@ -102,14 +97,8 @@ class ShareFetchHandlers:
             _run(request, begin, {})
         return None
 
-    def acknowledge(self, request: Request, message: ShareAcknowledgeRequest) -> Awaitable[None] | None:
+    def acknowledge(self, request: Request, message: ShareAcknowledgeRequest) -> None:
         """Take over acknowledgements. The last ones of a session end it."""
-        if self.throttling.is_active:
-            return _uncharged(self._acknowledge, request, message)
-        self._acknowledge(request, message)
-        return None
-
-    def _acknowledge(self, request: Request, message: ShareAcknowledgeRequest) -> None:
         share = self.share_groups
         epoch = message.share_session_epoch
         if epoch == OPEN:
@@ -361,13 +350,6 @@ def _run(request: Request, step: Callable[[_T], Message | bytes | None], argumen
         response = refuse_undecoded(request.api_key, request.version, ErrorCode.UNKNOWN_SERVER_ERROR, None)
     if response is not None:
         request.reply(response)
-
-
-async def _uncharged(handle: Callable[[Request, _T], Awaitable[None] | None], request: Request, message: _T) -> None:
-    """Handle a request in a task. What a handler does before it returns would count for ``request_percentage``."""
-    rest = handle(request, message)
-    if rest is not None:
-        await rest
 
 
 async def _reply_after(delay_ms: int, request: Request, response: Message) -> None:

@@ -57,10 +57,9 @@ Outcome plan_combined(CombinedWrites *writes, PyObject *partition, RecordBatch b
     return HANDLED;
 }
 
-static int note_written(PyObject *log, const RecordBatch *batch, const uint8_t *written) {
-    PyObject *segment = active_segment(log), *producer = batch->producer_id >= 0 ? find_producer(log, batch) : NULL;
-    if ((!producer && PyErr_Occurred()) || keep_in_tail(segment, written, batch->size) < 0) return -1;
-    return note_batch(log, segment, producer, batch);
+static int note_written(PyObject *log, const RecordBatch *batch) {
+    PyObject *producer = batch->producer_id >= 0 ? find_producer(log, batch) : NULL;
+    return !producer && PyErr_Occurred() ? -1 : note_batch(log, active_segment(log), producer, batch);
 }
 
 static int write_log(CombinedWrites *writes, const CombinedLog *planned, int count) {
@@ -75,11 +74,12 @@ static int write_log(CombinedWrites *writes, const CombinedLog *planned, int cou
     if (end == joined || SLOT(segment, in_segment.file) == Py_None) return 0;
     Outcome outcome = write_segment(segment, joined, end - joined);
     if (outcome != HANDLED) return outcome == RAISED ? -1 : 0;
+    if (keep_end_in_tail(segment, joined, end - joined) < 0) return -1;
     int noted = 0;
     CombinedBatch *each = &writes->batches[planned->first];
     for (uint8_t *at = joined; at < end; at += each->batch.size) {
         if (noted++) each = &writes->batches[each->next];
-        if (note_written(log, &each->batch, at) < 0) return -1;
+        if (note_written(log, &each->batch) < 0) return -1;
         each->is_written = true;
     }
     return add_to(log, in_log.written_batches, noted);

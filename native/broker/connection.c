@@ -4,10 +4,8 @@
 #include <unistd.h>
 
 #include "broker/request_metrics.h"
-#include "common/stream.h"
-#include "threads/data_threads.h"
 
-enum { SHORT_WRITE_BYTES = 64 << 10, UNSENT_MAX = 128 };
+enum { SHORT_WRITE_BYTES = 64 << 10 };
 
 int get_received(PyObject *const *args, int flags, Py_buffer *data, Py_ssize_t *start, Py_ssize_t *end) {
     *start = PyLong_AsSsize_t(args[1]);
@@ -69,8 +67,7 @@ static Py_ssize_t short_size(PyObject *parts, Py_ssize_t size_max) {
     Py_ssize_t count = PySequence_Fast_GET_SIZE(parts), size = 0;
     PyObject **items = PySequence_Fast_ITEMS(parts);
     for (Py_ssize_t i = 0; i < count; i++)
-        if (!(PyBytes_CheckExact(items[i]) || PyByteArray_CheckExact(items[i])) ||
-            (size += Py_SIZE(items[i])) > size_max)
+        if (!(PyBytes_CheckExact(items[i]) || PyByteArray_Check(items[i])) || (size += Py_SIZE(items[i])) > size_max)
             return -1;
     return size;
 }
@@ -144,34 +141,25 @@ static Stream *stream_for_one_record(PyObject *connection) {
 static PyObject *take_outgoing(PyObject *connection) {
     PyObject *parts = Py_NewRef(SLOT(connection, in_kafka_connection.outgoing));
     set_flag(connection, in_kafka_connection.was_active, true);
+    set_number(connection, in_kafka_connection.deferred, 0);
     if (set_slot(connection, in_kafka_connection.outgoing, PyList_New(0)) < 0) Py_CLEAR(parts);
     return parts;
 }
 
 int flush_responses(PyObject *connection) {
-    if (!PyList_GET_SIZE(SLOT(connection, in_kafka_connection.outgoing))) return 0;
+    Py_ssize_t count = PyList_GET_SIZE(SLOT(connection, in_kafka_connection.outgoing));
+    if (!count) return 0;
     PyObject *turn = SLOT(connection, in_kafka_connection.turn);
     PyObject *unsent = turn == Py_None ? Py_None : SLOT(turn, in_turn.unsent);
     if (unsent != Py_None && PyList_GET_SIZE(unsent) < UNSENT_MAX && stream_for_one_record(connection))
-        return PyList_Append(unsent, connection);
+        return set_number(connection, in_kafka_connection.deferred, count) < 0 ? -1 : PyList_Append(unsent, connection);
     PyObject *parts = take_outgoing(connection), *output = SLOT(connection, in_kafka_connection.output);
     int status = parts ? send_rest(connection, write_short_response(connection, output, parts)) : -1;
     Py_XDECREF(parts);
     return status;
 }
 
-typedef struct {
-    PyObject *connection, *data; /* The data is owned. */
-    /* For the thread: */
-    Stream *stream;
-    const void *bytes;
-    size_t size;
-    ssize_t written;
-} Writing;
-
-/* It needs no GIL. */
-static void write_record(void *writings, int index) {
-    Writing *writing = &((Writing *)writings)[index];
+void write_record(Writing *writing) {
     writing->written = write_stream(writing->stream, writing->stream->socket, writing->bytes, writing->size);
 }
 
@@ -185,17 +173,20 @@ static Outcome plan_writing(PyObject *connection, Writing *writing) {
     return data ? HANDLED : RAISED;
 }
 
-void flush_together(PyObject *connections, PyObject *threads) {
-    Writing writings[UNSENT_MAX];
+int plan_writings(PyObject *connections, Writing *writings) {
     int count = 0;
     for (Py_ssize_t i = 0; i < PyList_GET_SIZE(connections); i++) {
         Outcome outcome = plan_writing(PyList_GET_ITEM(connections, i), &writings[count]);
         if (outcome == RAISED) fail_connection(PyList_GET_ITEM(connections, i));
         count += outcome == HANDLED;
     }
-    bool has_used_threads = run_for_connections(threads, write_record, writings, count);
+    return count;
+}
+
+int64_t finish_writings(PyObject *connections, Writing *writings, int count) {
+    int64_t bytes = 0;
     for (Writing *each = writings; each < writings + count; each++) {
-        if (has_used_threads) ((DataThreads *)threads)->bytes[SENDING] += Py_MAX(each->written, 0);
+        bytes += Py_MAX(each->written, 0);
         if (send_rest(each->connection, unwritten_parts(each->data, each->written)) < 0)
             fail_connection(each->connection);
         Py_DECREF(each->data);
@@ -206,6 +197,7 @@ void flush_together(PyObject *connections, PyObject *threads) {
         if (!is_set(connection, in_kafka_connection.is_closed) && flush_responses(connection) < 0)
             fail_connection(connection);
     }
+    return bytes;
 }
 
 void fail_connection(PyObject *connection) {

@@ -102,12 +102,16 @@ static void load_producers(PyObject **partitions, int count, PyObject *id) {
     }
 }
 
-void prefetch_for_append(PyObject **partitions, int count, int64_t producer_id) {
-    prefetch_logs(partitions, count);
-    load_active_segments(partitions, count);
+void prefetch_producer(PyObject **partitions, int count, int64_t producer_id) {
     PyObject *id = producer_id >= 0 ? INT(producer_id) : NULL;
     if (id) load_producers(partitions, count, id);
     Py_XDECREF(id);
+}
+
+void prefetch_for_append(PyObject **partitions, int count, int64_t producer_id) {
+    prefetch_logs(partitions, count);
+    load_active_segments(partitions, count);
+    prefetch_producer(partitions, count, producer_id);
 }
 
 static void load_next_entry(PyObject *index) {

@@ -16,7 +16,10 @@ void prefetch_logs(PyObject **partitions, int count);
 /* Also their active segments, and the state of a producer. `producer_id` may be negative. */
 void prefetch_for_append(PyObject **partitions, int count, int64_t producer_id);
 
-/* After that, the ends of their indexes. Small batches rarely need them. */
+/* Only the state of a producer, where the rest is loaded already. */
+void prefetch_producer(PyObject **partitions, int count, int64_t producer_id);
+
+/* After `prefetch_for_append`, the ends of their indexes. Small batches rarely need them. */
 void prefetch_indexes(PyObject **partitions, int count);
 
 /* The `Position` objects of a fetch session. */

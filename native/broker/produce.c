@@ -214,14 +214,13 @@ static Outcome append_to_partition(Run *run, PyObject *partition, ProduceRequest
 }
 
 /* Prepares for the partitions of a request from one on. Returns -1 with an exception. */
-static int prefetch(Run *run, const ProduceRequest *request, int first) {
+static int prefetch(Run *run, const ProduceRequest *request, int first, void (*load)(PyObject **, int, int64_t)) {
     PyObject *partitions[PREFETCHED_MAX];
     int count = 0, wanted = Py_MIN(PREFETCHED_MAX, request->partition_count - first);
     while (count < wanted && find_replica(run, request, first + count, &partitions[count]) == HANDLED) count++;
     Span records = request->partitions[first].records;
     RecordBatch batch;
-    if (!PyErr_Occurred() && read_batch(records.data, records.size, &batch))
-        prefetch_for_append(partitions, count, batch.producer_id);
+    if (!PyErr_Occurred() && read_batch(records.data, records.size, &batch)) load(partitions, count, batch.producer_id);
     return PyErr_Occurred() ? -1 : 0;
 }
 
@@ -258,8 +257,9 @@ static int append_in_threads(Run *run, ProduceRequest *request, int first) {
     group.count = 0;
     Outcome outcome = HANDLED;
     for (int i = first; outcome == HANDLED && i < request->partition_count; i++)
-        outcome =
-            i % PREFETCHED_MAX == 0 && prefetch(run, request, i) < 0 ? RAISED : plan_append(run, request, i, &group);
+        outcome = i % PREFETCHED_MAX == 0 && prefetch(run, request, i, prefetch_for_append) < 0
+                      ? RAISED
+                      : plan_append(run, request, i, &group);
     int status = outcome == RAISED ? -1 : append_group(&group, SLOT(run->connection, in_kafka_connection.threads));
     for (int i = 0; !status && i < group.count; i++) {
         const PlannedAppend *append = &group.appends[i];
@@ -275,7 +275,7 @@ static int append_batches(Run *run, ProduceRequest *request) {
     for (int i = 0, group_end = 0; i < request->partition_count; i++) {
         if (run->inspections && i >= group_end && (group_end = append_in_threads(run, request, i)) < 0) return -1;
         if (request->partitions[i].is_appended) continue;
-        if (i % PREFETCHED_MAX == 0 && prefetch(run, request, i) < 0) return -1;
+        if (i % PREFETCHED_MAX == 0 && prefetch(run, request, i, prefetch_for_append) < 0) return -1;
         PyObject *partition;
         Outcome outcome = find_replica(run, request, i, &partition);
         if (outcome == HANDLED) {
@@ -443,8 +443,13 @@ static Outcome plan_request(Run *run, const WaitingProduce *waiting, CombinedWri
             batch.attributes & BATCH_TRANSACTIONAL)
             return DECLINED;
         if ((outcome = find_replica(run, &request, i, &partition)) != HANDLED) return outcome;
-        if (i % PREFETCHED_MAX == 0 && !find_combined_log(writes, partition) && prefetch(run, &request, i) < 0)
-            return RAISED;
+        if (i % PREFETCHED_MAX == 0) {
+            /* An earlier request may have loaded the logs, but not this producer's state in them. */
+            bool is_loaded = find_combined_log(writes, partition);
+            if ((!is_loaded || batch.producer_id >= 0) &&
+                prefetch(run, &request, i, is_loaded ? prefetch_producer : prefetch_for_append) < 0)
+                return RAISED;
+        }
         outcome = check_partition(partition, &request, &batch);
         if (outcome == HANDLED) outcome = plan_combined(writes, partition, batch, run->now_ms, run->budget);
     }

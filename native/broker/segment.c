@@ -137,12 +137,18 @@ static Tail *tail_of(PyObject *file) {
 }
 
 int keep_in_tail(PyObject *segment, const uint8_t *data, Py_ssize_t size) {
-    if (size > TAIL_BYTES) return 0;
+    return size > TAIL_BYTES ? 0 : keep_end_in_tail(segment, data, size);
+}
+
+int keep_end_in_tail(PyObject *segment, const uint8_t *data, Py_ssize_t size) {
+    Py_ssize_t skipped = Py_MAX(size - TAIL_BYTES, 0);
+    data += skipped;
+    size -= skipped;
     PyObject *file = SLOT(segment, in_segment.file);
     bool is_new = !tail_of(file);
     if (is_new && set_slot(file, in_file.tail, PyByteArray_FromStringAndSize(NULL, sizeof(Tail))) < 0) return -1;
     Tail *tail = tail_of(file);
-    int64_t position = int_in(segment, in_segment.size), at = position % TAIL_BYTES;
+    int64_t position = int_in(segment, in_segment.size) + skipped, at = position % TAIL_BYTES;
     int64_t before_wrap = Py_MIN(size, TAIL_BYTES - at);
     memcpy(tail->ring + at, data, (size_t)before_wrap);
     memcpy(tail->ring, data + before_wrap, (size_t)(size - before_wrap));

@@ -31,6 +31,9 @@ bool write_at_end(int descriptor, const uint8_t *data, Py_ssize_t size, int64_t 
 /* Keeps a small write in memory: consumers and followers are about to read it. Returns -1 with an exception. */
 int keep_in_tail(PyObject *segment, const uint8_t *data, Py_ssize_t size);
 
+/* The same for one write of many small batches. If it is too long, its end is kept. */
+int keep_end_in_tail(PyObject *segment, const uint8_t *data, Py_ssize_t size);
+
 /* Whether a `Slice` is in the memory of `keep_in_tail`. */
 bool is_in_tail(PyObject *slice);
 

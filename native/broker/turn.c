@@ -59,8 +59,21 @@ static void read_more(Reading *reading, uint8_t *data, size_t capacity) {
     reading->is_incomplete = true;
 }
 
-static void read_into_slot(void *readings, int index) {
-    Reading *reading = &((Reading *)readings)[index];
+/* What threads can do in one hand-over: the responses of the last turn, and the requests of this one. */
+typedef struct {
+    int writing_count, reading_count;
+    Writing writings[UNSENT_MAX];
+    Reading readings[TOGETHER_MAX];
+} Exchange;
+
+/* It needs no GIL. The responses come first, because clients wait for them. */
+static void write_or_read(void *argument, int index) {
+    Exchange *exchange = argument;
+    if (index < exchange->writing_count) {
+        write_record(&exchange->writings[index]);
+        return;
+    }
+    Reading *reading = &exchange->readings[index - exchange->writing_count];
     if (reading->stream) read_more(reading, reading->data, SLOT_BYTES);
 }
 
@@ -104,6 +117,9 @@ static int deliver(Reading *reading) {
 static int end_reading(const Reading *reading) {
     if (!reading->stream || reading->stream->is_closed || reading->then == ALL_READ) return 0;
     if (reading->then == BETWEEN_RECORDS && SLOT(reading->connection, in_kafka_connection.own) == Py_None) return 0;
+    /* A client that has ended or damaged its stream still gets the responses. */
+    if (reading->then == PEER_LEFT && drop_result(PyObject_CallMethod(reading->connection, "_send_deferred", NULL)) < 0)
+        return -1;
     return drop_result(PyObject_CallMethod(transport_of(reading->connection), "_continue_after", "ni",
                                            (Py_ssize_t)reading->size, (int)reading->then));
 }
@@ -136,41 +152,73 @@ static int handle_next(PyObject *turn, uint8_t *bytes, Reading *readings, int co
     return Py_MAX(passed, 1);
 }
 
-/* Returns -1 with an exception, before it has read anything. */
-static int serve(PyObject *turn, PyObject *connections, uint8_t *bytes) {
-    int count = (int)PyList_GET_SIZE(connections);
-    PyObject *threads = SLOT(PyList_GET_ITEM(connections, 0), in_kafka_connection.threads);
-    bool uses_threads = wants_connections(threads, count);
-    if (set_number(turn, in_turn.direct_reads, count > 1 || uses_threads ? 0 : DIRECT_READS) < 0) return -1;
-    if (uses_threads && set_slot(turn, in_turn.unsent, PyList_New(0)) < 0) return -1;
+/* Writes and reads. Returns whether threads were wanted. One of the lists has a connection. */
+static bool run_exchange(Exchange *exchange, PyObject *unsent, PyObject *readable, uint8_t *bytes) {
+    exchange->writing_count = unsent == Py_None ? 0 : plan_writings(unsent, exchange->writings);
+    exchange->reading_count = (int)PyList_GET_SIZE(readable);
+    for (int i = 0; i < exchange->reading_count; i++)
+        exchange->readings[i] = plan_reading(PyList_GET_ITEM(readable, i), bytes + i * SLOT_BYTES);
 
-    Reading readings[TOGETHER_MAX];
-    for (int i = 0; i < count; i++) readings[i] = plan_reading(PyList_GET_ITEM(connections, i), bytes + i * SLOT_BYTES);
-    if (run_for_connections(threads, read_into_slot, readings, count))
-        for (int i = 0; i < count; i++) ((DataThreads *)threads)->bytes[RECEIVING] += (int64_t)readings[i].size;
-
-    /* A connection without news would separate Produce requests. */
-    int kept = 0;
-    for (int i = 0; i < count; i++)
-        if (note_reading(&readings[i])) readings[kept++] = readings[i];
-    count = kept;
-    for (int i = 0; i < count;) i += handle_next(turn, bytes, &readings[i], count - i);
-
-    if (uses_threads) {
-        PyObject *unsent = Py_NewRef(SLOT(turn, in_turn.unsent));
-        set_slot(turn, in_turn.unsent, Py_NewRef(Py_None));
-        flush_together(unsent, threads);
-        Py_DECREF(unsent);
+    PyObject *first = PyList_GET_ITEM(exchange->reading_count ? readable : unsent, 0);
+    PyObject *threads = SLOT(first, in_kafka_connection.threads);
+    int count = exchange->writing_count + exchange->reading_count;
+    bool wants_threads = wants_connections(threads, count);
+    bool has_used_threads = run_for_connections(threads, write_or_read, exchange, count);
+    int64_t sent = unsent == Py_None ? 0 : finish_writings(unsent, exchange->writings, exchange->writing_count);
+    if (has_used_threads) {
+        int64_t *counted = ((DataThreads *)threads)->bytes;
+        counted[SENDING] += sent;
+        for (int i = 0; i < exchange->reading_count; i++) counted[RECEIVING] += (int64_t)exchange->readings[i].size;
     }
-    /* A client that has ended its stream still gets the responses. */
+    return wants_threads;
+}
+
+static void handle_readings(PyObject *turn, uint8_t *bytes, Reading *readings, int all) {
+    /* A connection without news would separate Produce requests. */
+    int count = 0;
+    for (int i = 0; i < all; i++)
+        if (note_reading(&readings[i])) readings[count++] = readings[i];
+    for (int i = 0; i < count;) i += handle_next(turn, bytes, &readings[i], count - i);
     for (int i = 0; i < count; i++)
         if (end_reading(&readings[i]) < 0) fail_connection(readings[i].connection);
+}
+
+/* Lets the event loop call `serve_turn` when it has polled. Returns -1 with an exception. */
+static int schedule_turn(PyObject *turn, PyObject *connection) {
+    if (is_set(turn, in_turn.is_scheduled)) return 0;
+    PyObject *loop = SLOT(connection, in_kafka_connection.loop);
+    if (drop_result(PyObject_CallMethodObjArgs(loop, names.call_soon, broker.serve_turn, turn, NULL)) < 0) return -1;
+    set_flag(turn, in_turn.is_scheduled, true);
     return 0;
 }
 
-static PyObject *serve_turn(PyObject *module, PyObject *turn) {
-    (void)module;
-    if (!PyList_GET_SIZE(SLOT(turn, in_turn.readable))) Py_RETURN_NONE;
+/* Responses that wait for threads go with the next turn's reads, which saves one of two hand-overs. Returns -1 with an
+ * exception. */
+static int schedule_unsent(PyObject *turn) {
+    PyObject *unsent = SLOT(turn, in_turn.unsent);
+    if (unsent == Py_None) return 0;
+    return PyList_GET_SIZE(unsent) ? schedule_turn(turn, PyList_GET_ITEM(unsent, 0))
+                                   : set_slot(turn, in_turn.unsent, Py_NewRef(Py_None));
+}
+
+/* Returns -1 with an exception. */
+static int serve_lists(PyObject *turn, PyObject *readable, uint8_t *bytes) {
+    PyObject *next_unsent = PyList_New(0);
+    if (!next_unsent) return -1;
+    PyObject *unsent = Py_NewRef(SLOT(turn, in_turn.unsent));
+    set_slot(turn, in_turn.unsent, Py_NewRef(Py_None));
+    Exchange exchange;
+    bool uses_threads = run_exchange(&exchange, unsent, readable, bytes);
+    Py_DECREF(unsent);
+    if (uses_threads) set_slot(turn, in_turn.unsent, Py_NewRef(next_unsent));
+    Py_DECREF(next_unsent);
+    handle_readings(turn, bytes, exchange.readings, exchange.reading_count);
+    if (schedule_unsent(turn) < 0) return -1;
+    return set_number(turn, in_turn.direct_reads, exchange.reading_count == 1 && !uses_threads ? DIRECT_READS : 0);
+}
+
+static PyObject *serve(PyObject *turn) {
+    if (!PyList_GET_SIZE(SLOT(turn, in_turn.readable)) && SLOT(turn, in_turn.unsent) == Py_None) Py_RETURN_NONE;
     Py_buffer buffer;
     if (PyObject_GetBuffer(SLOT(turn, in_turn.buffer), &buffer, PyBUF_WRITABLE) < 0) return NULL;
     PyObject *connections = Py_NewRef(SLOT(turn, in_turn.readable));
@@ -179,22 +227,26 @@ static PyObject *serve_turn(PyObject *module, PyObject *turn) {
         PyErr_SetString(PyExc_ValueError, "the buffer of the turn is too small");
         status = -1;
     }
-    if (!status) status = serve(turn, connections, buffer.buf);
+    if (!status) status = serve_lists(turn, connections, buffer.buf);
     Py_DECREF(connections);
     PyBuffer_Release(&buffer);
     return status < 0 ? NULL : Py_NewRef(Py_None);
 }
 
+static PyObject *serve_turn(PyObject *module, PyObject *turn) {
+    (void)module;
+    set_flag(turn, in_turn.is_scheduled, false);
+    return serve(turn);
+}
+
 static PyObject *join_turn(PyObject *turn, PyObject *connection) {
-    PyObject *readable = SLOT(turn, in_turn.readable), *loop = SLOT(connection, in_kafka_connection.loop);
+    PyObject *readable = SLOT(turn, in_turn.readable);
     Py_ssize_t count = PyList_GET_SIZE(readable);
     /* Two reads of one connection could overtake each other. */
     for (Py_ssize_t i = 0; i < count; i++)
         if (PyList_GET_ITEM(readable, i) == connection) Py_RETURN_NONE;
-    if (!count && drop_result(PyObject_CallMethodObjArgs(loop, names.call_soon, broker.serve_turn, turn, NULL)) < 0)
-        return NULL;
-    if (PyList_Append(readable, connection) < 0) return NULL;
-    return count + 1 < TOGETHER_MAX ? Py_NewRef(Py_None) : serve_turn(NULL, turn);
+    if (schedule_turn(turn, connection) < 0 || PyList_Append(readable, connection) < 0) return NULL;
+    return count + 1 < TOGETHER_MAX ? Py_NewRef(Py_None) : serve(turn);
 }
 
 static PyObject *read_connection(PyObject *module, PyObject *connection) {
@@ -210,7 +262,8 @@ static PyObject *read_connection(PyObject *module, PyObject *connection) {
 static PyMethodDef methods[] = {
     {"read_connection", read_connection, METH_O,
      "read_connection(connection): read a readable TLS connection, at once or with the others of its Turn."},
-    {"serve_turn", serve_turn, METH_O, "serve_turn(turn): read the readable connections, and handle their requests."},
+    {"serve_turn", serve_turn, METH_O,
+     "serve_turn(turn): send the waiting responses, and serve the readable connections."},
     {NULL},
 };
 

@@ -74,8 +74,9 @@ bool run_for_connections(PyObject *object, void (*run)(void *items, int index), 
     }
     DataThreads *threads = (DataThreads *)object;
     int64_t busy_ns = threads->io.busy_ns;
-    int64_t waited_ns =
-        run_job(&threads->io, &(Job){run, NULL, items, count, Py_MAX(2, count / CONNECTIONS_PER_THREAD)});
+    /* These items never block, so a thread without a core would only cost its wake-up. */
+    int shares = Py_MAX(2, Py_MIN(count / CONNECTIONS_PER_THREAD, threads->cores));
+    int64_t waited_ns = run_job(&threads->io, &(Job){run, NULL, items, count, shares});
     threads->connections_ns += threads->io.busy_ns - busy_ns;
     threads->waited_ns += waited_ns;
     return waited_ns > 0;
@@ -142,7 +143,7 @@ static PyObject *wants(PyObject *threads, PyObject *number) {
 
 static PyObject *set_limits(DataThreads *threads, PyObject *args) {
     int network, io;
-    if (!PyArg_ParseTuple(args, "iii", &network, &io, &threads->descriptors_max)) return NULL;
+    if (!PyArg_ParseTuple(args, "iiii", &network, &io, &threads->descriptors_max, &threads->cores)) return NULL;
     threads->network_limit = Py_MAX(0, Py_MIN(network, THREADS_MAX));
     threads->io.limit = Py_MAX(0, Py_MIN(io, THREADS_MAX));
     Py_RETURN_NONE;
@@ -209,8 +210,8 @@ static void destroy(DataThreads *threads) {
 
 static PyMethodDef methods[] = {
     {"set_limits", (PyCFunction)set_limits, METH_VARARGS,
-     "set_limits(network, io, descriptors): how many threads may work, and the first descriptor that they leave "
-     "alone."},
+     "set_limits(network, io, descriptors, cores): how many threads may work, the first descriptor that they leave "
+     "alone, and how many can run at once."},
     {"wants", wants, METH_O, "wants(size): whether so many bytes should be handed over now."},
     {"receive", (PyCFunction)start_receiving, METH_VARARGS,
      "receive(stream, buffer, start, end, frame_bytes_max, inspects, done): continue buffer[start:end] until a frame "

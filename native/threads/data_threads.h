@@ -13,7 +13,7 @@ struct DataThreads {
     Pipe wake_loop;
     /* Only for the event loop: */
     NetworkThread network[THREADS_MAX];
-    int network_limit, network_started, last_chosen, descriptors_max;
+    int network_limit, network_started, last_chosen, descriptors_max, cores;
     int lent;       /* transfers, also those that wait for an I/O thread or for the event loop */
     unsigned forks; /* when it was created */
     bool is_closed, is_busy;

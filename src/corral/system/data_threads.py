@@ -69,7 +69,7 @@ class DataThreads:
         if self.native is not None:
             limit = min(descriptor_limit(), _INT_MAX)
             most = _THREADS_PER_CORE * self._cores
-            self.native.set_limits(min(network_max, most), min(io_max, most), limit - reserve_size(limit))
+            self.native.set_limits(min(network_max, most), min(io_max, most), limit - reserve_size(limit), self._cores)
 
     def stream_of(self, transport: asyncio.BaseTransport) -> Stream | None:
         """A connection in the form that threads can borrow, if it has one. Recall it in ``connection_lost``."""

@@ -225,7 +225,7 @@ def test_threads_get_no_work_that_is_small_or_of_a_quiet_process() -> None:
         (10_000, 1, 100, False),
     ):
         with closing(NATIVE.Threads(100, busy_cores)) as threads:
-            threads.set_limits(network_threads, 1, 1 << 20)
+            threads.set_limits(network_threads, 1, 1 << 20, 2)
             assert threads.wants(size) == is_wanted
             assert not any(threads.counts())
 

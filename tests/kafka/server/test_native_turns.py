@@ -303,6 +303,40 @@ def test_the_end_of_a_stream_that_python_reads_comes_after_its_responses(tmp_pat
     assert compare(tmp_path, act) == [(0, 4), (0, 5)]
 
 
+@pytest.mark.parametrize("closes", [False, True])
+def test_waiting_responses_keep_their_order_and_precede_a_close(tmp_path: Path, closes: bool) -> None:
+    def act(clients: Clients) -> Any:
+        clients.write(*[[batch(b"new")]] * 4)
+        clients.server.network.run_turn()
+        if closes:
+            clients.all[0].connection.close()
+        clients.write(*[[batch(b"newer")]] * 2)
+        return clients.results()
+
+    rest = [[(0, 5), (0, 8)]] if closes else [[(0, 5), (0, 9)]]
+    assert compare(tmp_path, act) == [[(0, 4)] if closes else [(0, 4), (0, 8)], *rest, [(0, 6)], [(0, 7)]]
+
+
+def test_a_bad_frame_between_two_turns_drops_only_the_responses_of_its_own_read(tmp_path: Path) -> None:
+    def act(clients: Clients) -> Any:
+        first = clients.all[0]
+        clients.write([batch(b"new")])
+        clients.server.network.run_turn()
+        first.socket.sendall(frame_of(request_of(batch(b"newer")), 9) + b"\xff" * 4)
+        first.connection._transport._receive()
+        return first.connection.is_closed, clients.results()[0]
+
+    assert compare(tmp_path, act) == (True, [(0, 4)])
+
+
+def test_the_last_responses_need_no_further_request(clients: Clients) -> None:
+    """Only the event loop's callbacks run here."""
+    clients.write(*[[batch(b"new")]] * 4)
+    clients.server.network.poll()
+    clients.cluster.loop.run()
+    assert [len(client.responses()) for client in clients.all] == [1] * 4
+
+
 def test_an_unexpected_error_closes_only_its_connection(clients: Clients) -> None:
     class Failing(Watcher):
         def partition_changed(self) -> None:

@@ -71,25 +71,32 @@ class Network:
     def call_exception_handler(self, context: dict[str, Any]) -> None:
         self.errors.append(context["exception"])
 
+    def poll(self) -> bool:
+        """Each client sends the data of one ``write``, and the sockets' callbacks run. Returns whether any did."""
+        senders = [client.send_next() for client in list(self.senders)]
+        poll = select.poll()
+        for watched in {*self._readers, *self._writers}:
+            poll.register(
+                watched, select.POLLIN * (watched in self._readers) | select.POLLOUT * (watched in self._writers)
+            )
+        events = dict(poll.poll(0))
+        for watched in dict.fromkeys([*senders, *self._readers, *self._writers]):
+            if events.get(watched.fileno(), 0) & ~select.POLLOUT and watched in self._readers:
+                self._readers[watched]()
+            if events.get(watched.fileno(), 0) & ~select.POLLIN and watched in self._writers:
+                self._writers[watched]()
+        return bool(events or self.senders)
+
+    def run_turn(self) -> bool:
+        """Returns whether there was anything to do."""
+        is_busy = self.poll() or any(server.turn._unsent for server in self.servers)
+        for server in self.servers:
+            NATIVE.serve_turn(server.turn)
+        return is_busy
+
     def run_turns(self) -> None:
-        """In each turn, each client sends the data of one ``write``. Returns when no socket is ready."""
-        for _ in range(_STEPS_MAX):
-            senders = [client.send_next() for client in list(self.senders)]
-            poll = select.poll()
-            for watched in {*self._readers, *self._writers}:
-                poll.register(
-                    watched, select.POLLIN * (watched in self._readers) | select.POLLOUT * (watched in self._writers)
-                )
-            if not (events := dict(poll.poll(0))) and not self.senders:
-                return
-            for watched in dict.fromkeys([*senders, *self._readers, *self._writers]):
-                if events.get(watched.fileno(), 0) & ~select.POLLOUT and watched in self._readers:
-                    self._readers[watched]()
-                if events.get(watched.fileno(), 0) & ~select.POLLIN and watched in self._writers:
-                    self._writers[watched]()
-            for server in self.servers:
-                NATIVE.serve_turn(server.turn)
-        raise AssertionError("a socket stays ready")
+        """Returns when no socket is ready, and no response waits."""
+        assert not all(self.run_turn() for _ in range(_STEPS_MAX)), "a socket stays ready"
 
 
 class TlsServer(Server):

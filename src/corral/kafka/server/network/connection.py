@@ -140,6 +140,7 @@ class Connection(asyncio.BufferedProtocol):
     __slots__ = (
         "__weakref__",
         "_buffers",
+        "_deferred",
         "_end",
         "_frame_end",
         "_inspections",
@@ -206,6 +207,8 @@ class Connection(asyncio.BufferedProtocol):
         """Where the first frame of the own buffer ends. A large one arrives in many pieces."""
         self._pending: Shared[deque[PendingResponse]] = deque()
         self._outgoing: Shared[list[Part]] = []
+        self._deferred: Shared[int] = 0
+        """How many of the outgoing parts only wait for the threads of the next turn."""
         self._is_handling: Shared[bool] = False
         self._is_flush_due: Shared[bool] = False
         self._is_muted: Shared[bool] = False
@@ -262,9 +265,8 @@ class Connection(asyncio.BufferedProtocol):
         self._service.disconnected(self)
 
     def eof_received(self) -> None:
-        """See asyncio.BufferedProtocol. The transport closes next, so responses cannot wait for the end of the turn."""
-        if self._turn is not None and self._outgoing and not self.is_closed:
-            self._flush()
+        """See asyncio.BufferedProtocol. The transport closes next."""
+        self._send_deferred()
 
     def pause_writing(self) -> None:
         """See asyncio.BaseProtocol."""
@@ -398,8 +400,16 @@ class Connection(asyncio.BufferedProtocol):
 
     def close(self) -> None:
         """Close the connection without another answer."""
+        self._send_deferred()
         self.is_closed = True
         self._transport.close()
+
+    def _send_deferred(self) -> None:  # Used by C
+        """Before the connection closes, send what it would have sent already without threads."""
+        if self._deferred and not self.is_closed:
+            parts, self._outgoing = self._outgoing[: self._deferred], self._outgoing[self._deferred :]
+            self._deferred = 0
+            self._output.send(parts)
 
     def abort(self) -> None:
         """Close the connection, even if the client does not take what was sent to it."""
@@ -550,7 +560,7 @@ class Connection(asyncio.BufferedProtocol):
     def _flush(self) -> None:
         self.was_active = True
         parts = self._outgoing
-        self._outgoing = []
+        self._outgoing, self._deferred = [], 0
         self._output.send(parts)
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
-from bench import publish, registry, tls
+from bench import registry, tls
 from bench.harness import brokers, machine, results
 from bench.harness.bench import PLACEMENTS, Bench, say
 from bench.harness.errors import BenchError
@@ -139,7 +139,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--brokers", default="corral,kafka-3,kafka-4", help=f"which brokers to run, of {', '.join(brokers.SIDES)}")
     add("--jvm-warm-up", type=int, default=60, help="for messaging and applications: seconds of load for a new JVM")
     add("--churn-seconds", type=_positive, default=1200, help="for churn")
-    add("--save", action="store_true", help="merge the figures into bench/results.json and update the pages")
+    add("--save", action="store_true", help="store the rounds in build/bench/results.json, or in $BENCH_RESULTS")
     add("--znodes", type=_positive, default=1_000_000, help="for memory, restart, children, snapshot")
     add("--connections", type=_positive, default=10_000, help="for watchers and idle")
     add("--idle-seconds", type=_positive, default=30, help="for idle")
@@ -148,9 +148,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--log-gb", type=_positive, default=20, help="for messaging-size: gigabytes of log")
     add("--partitions", type=_positive, default=10_000, help="for stalls and monitors; the groups grow with it")
     add("--failure-seconds", type=_positive, default=120, help="for failures")
-    add(
-        "--plot", type=Path, default=REPOSITORY / "bench" / "failures.svg", help="for failures: data goes to a .csv too"
-    )
+    add("--plot", type=Path, default=results.FILE.with_name("failures.svg"), help="for failures; also a .csv")
     add("--heap", type=_positive, default=2048, help="heap of Apache ZooKeeper in MiB")
     add("--million-heap", type=_positive, help="the same for memory and restart; else fitted to what is alive in it")
     add("--sides", default="corral,apache", help="the pair to compare; a pair of equals shows the machine's noise")
@@ -263,8 +261,6 @@ def _measure(bench: Bench, wanted: list[str], arguments: argparse.Namespace) -> 
             section.command = f'make bench ARGS="{name} {options}"'.replace(' "', '"')
             print(section.markdown(), flush=True)
             text += f"\n{section.markdown()}"
-        if bench.saves and results.FILE == results.PUBLISHED:
-            publish.publish()
         if markdown:
             markdown.write_text(text)
     return 1 if failed else 0

@@ -206,7 +206,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
     parser.add_argument("parts", nargs="*", default=["debezium", "memory"])
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--save", action="store_true", help="merge the figures into bench/results.json")
+    parser.add_argument("--save", action="store_true", help="merge the figures into build/bench/results.json")
     parser.add_argument("--rows", type=int, default=200_000, help="in each round beside Debezium")
     parser.add_argument("--size", type=int, choices=list(_SHARES), action="append", help="only these transactions")
     parser.add_argument("--jvm-warm-up", type=int, default=60, help="seconds of load for Debezium's new JVM")

@@ -59,7 +59,7 @@ def main() -> None:
     parser.add_argument("--transactions", type=int, default=100, help="in each round")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--large-rounds", type=int, default=3, help="with ten times as many transactions")
-    parser.add_argument("--save", action="store_true", help="store the rounds in bench/results.json")
+    parser.add_argument("--save", action="store_true", help="store the rounds in build/bench/results.json")
     arguments = parser.parse_args()
     sizes = {arguments.transactions: arguments.rounds, 10 * arguments.transactions: arguments.large_rounds}
     with tempfile.TemporaryDirectory(prefix="corral-bench-") as directory, ExitStack() as opened:

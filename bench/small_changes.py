@@ -74,7 +74,7 @@ def main() -> None:
     parser.add_argument("load", choices=loads)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=int, default=5, help="of each round of lag")
-    parser.add_argument("--save", action="store_true", help="store the rounds in bench/results.json")
+    parser.add_argument("--save", action="store_true", help="store the rounds in build/bench/results.json")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="corral-bench-") as directory:
         servers = (Database("mariadb", Path(directory, str(number)), number) for number in count(1))

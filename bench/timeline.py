@@ -91,7 +91,7 @@ QUERIES = [
 
 
 with_rounds = click.option("--rounds", default=5, show_default=True)
-with_save = click.option("--save", is_flag=True, help="Store the rounds in bench/results.json.")
+with_save = click.option("--save", is_flag=True, help="Store the rounds in build/bench/results.json.")
 
 
 def report(result: Result, save: bool) -> None:

@@ -80,7 +80,7 @@ def busy_cores(seconds: float) -> float:
 
 
 def revision() -> str:
-    """The commit of the work tree. Only changes of the product make it dirty, because `--save` changes pages."""
+    """The commit of the work tree. Only changes of the product make it dirty, because a publication changes pages."""
     git = ["git", "-C", str(REPOSITORY)]
     commit = _first_line([*git, "describe", "--always"]) or "unknown"
     return f"{commit}-dirty" if _first_line([*git, "status", "--short", "src", "native"]) else commit

@@ -1,4 +1,4 @@
-"""The result file, bench/results.json: every round's figures, from which the published tables are generated."""
+"""Result files: every round's figures, from which the published tables are generated."""
 
 import json
 import os
@@ -13,8 +13,8 @@ from bench.harness.report import Section, Table
 from bench.harness.sides import REPOSITORY
 
 PUBLISHED = REPOSITORY / "bench" / "results.json"
-FILE = Path(os.environ.get("BENCH_RESULTS") or PUBLISHED)
-"""Where ``--save`` stores results. Pictures go beside it."""
+FILE = Path(os.environ.get("BENCH_RESULTS") or REPOSITORY / "build" / "bench" / "results.json")
+"""Where ``--save`` stores results. Pictures go beside it. Only a publication writes ``PUBLISHED``, from one commit."""
 OURS = "Corral"
 UNTHREADED = "Corral without threads"
 _FULL_ROUNDS, _FULL_SECONDS = 5, 10
@@ -183,6 +183,7 @@ def write(file: Path, measured: list[Result]) -> None:
 
 def replace_text(file: Path, text: str) -> None:
     """Write a file so that an interruption leaves the old text or the new one."""
+    file.parent.mkdir(parents=True, exist_ok=True)
     new = file.with_name(f"{file.name}.new")
     with new.open("w") as stream:
         stream.write(text)

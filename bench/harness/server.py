@@ -153,6 +153,12 @@ class Server:
         return self._directory / "server.log"
 
 
+def use_share_of_ports(index: int, shares: int) -> None:
+    """For processes that work side by side: the port of a server that is down looks free to the others."""
+    global _PORTS  # noqa: PLW0603
+    _PORTS = _PORTS[index::shares]
+
+
 def free_ports(count: int) -> list[int]:
     """So many different ports that nobody listens on at this moment."""
     free: list[int] = []

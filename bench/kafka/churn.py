@@ -66,7 +66,8 @@ def measure(bench: Bench) -> list[Section]:
     result.add(CorralBroker.name, {"memory_mib": late, "growth_mib": late - early})
     if bench.saves:
         line = plot.Line("broker and ZooKeeper", samples)
-        results.FILE.with_name("churn.svg").write_text(plot.svg(plot.Plot(title, "minutes", "resident MiB", [line])))
+        picture = plot.svg(plot.Plot(title, "minutes", "resident MiB", [line]))
+        results.replace_text(results.FILE.with_name("churn.svg"), picture)
     return [results.section("churn", [results.keep(bench, result)])]
 
 

@@ -96,7 +96,7 @@ class Runner:
     def compare(self, case: Case, clusters: list[BrokerCluster]) -> Result:
         """The sides take turns. Round 0 is not measured: it warms up the JVMs, also that of the clients."""
         bench, workload = self._bench, case.workload
-        table = "baseline" if "baseline" in bench.brokers else "cores" if case.name in CORES else "messaging"
+        table = "cores" if case.name in CORES else "messaging"
         result = Result(table, case.name, case.title, bench.measure_s)
         with ExitStack() as stack:
             topics = [stack.enter_context(self._topic(cluster, workload)) for cluster in clusters]

@@ -17,6 +17,7 @@ REQUEST_SECONDS = 1
 REQUEST_WARM_UP_S = 5
 """A round of the monitors has all their requests, so each request gets only a part of it."""
 OUTAGES = 50
+OUTAGE_CLUSTERS = 3
 
 _REQUESTS = 19
 _KAFKA_START_S = 15
@@ -220,10 +221,10 @@ STEPS = (
     ),
 )
 OUTAGES_STEP = Step(
-    f"bench.kafka.outages corral --outages {OUTAGES} --base-dir {{state}} --save",
+    f"bench.kafka.outages corral --outages {OUTAGES} --jobs {OUTAGE_CLUSTERS} --base-dir {{state}} --save",
     "--outages 1",
     30,
-    (Load("outages", "schedule", ("lost", "repeated", "operator", "waited"), OUTAGES * 70),),
+    (Load("outages", "schedule", ("lost", "repeated", "operator", "waited"), OUTAGES * 70 // OUTAGE_CLUSTERS),),
     (("CORRAL_THREADS", "always"),),
 )
 """It only counts, so it does not need a quiet machine."""

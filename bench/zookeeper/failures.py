@@ -86,7 +86,7 @@ class _Run(NamedTuple):
 
 def measure(bench: Bench) -> list[Section]:
     runs = [_measure_one(bench, side) for side in bench.sides]
-    bench.plot.write_text(svg(_plot(runs)))
+    results.replace_text(bench.plot, svg(_plot(runs)))
     data = bench.plot.with_suffix(".csv")
     data.write_text(as_csv(runs))
     # The picture is the result. This entry says from which commit it is.

@@ -32,7 +32,7 @@ def measure(bench: Bench) -> list[Section]:
                 result.add(name, {"ops_s": figures["ops_s"]})
                 say(f"{result.title}, {name}: {figures['ops_s']:,.0f} ops/s")
     if bench.saves:
-        results.FILE.with_name("read-share.svg").write_text(_draw(measured))
+        results.replace_text(results.FILE.with_name("read-share.svg"), _draw(measured))
     return [results.section("the share of reads", [results.keep(bench, result) for result in measured])]
 
 

@@ -18,12 +18,12 @@ def measured(name="p100", seconds=10, **figures):
 @pytest.mark.parametrize("page", publish.PAGES, ids=lambda page: page.name)
 def test_the_pages_agree_with_the_result_file(page):
     text = page.read_text()
-    assert publish.render(text, results.load()) == text, "run python -m bench.publish"
+    assert publish.render(text, results.load(results.PUBLISHED)) == text, "run python -m bench.publish"
 
 
 def test_every_saved_measurement_has_a_table():
-    text = (results.FILE.parent / "RESULTS.md").read_text()
-    for result in results.load():
+    text = (results.PUBLISHED.parent / "RESULTS.md").read_text()
+    for result in results.load(results.PUBLISHED):
         assert f"<!-- results: {result.measurement} -->" in text
 
 
@@ -57,8 +57,7 @@ def test_a_short_run_says_so(rounds, seconds, label):
 
 
 def test_saving_replaces_a_load_as_a_whole_and_keeps_the_others(tmp_path, monkeypatch):
-    monkeypatch.setattr(results, "FILE", tmp_path / "results.json")
-    results.FILE.write_text("[]")
+    monkeypatch.setattr(results, "FILE", tmp_path / "new" / "results.json")
     first, other = measured(cpu_us={"Corral": [1.0], "Kafka 4.4": [2.0]}), measured("lz4", cpu_us={"Corral": [3.0]})
     again = measured(cpu_us={"Corral": [4.0]})
     for result in (first, other, again):

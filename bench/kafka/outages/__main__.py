@@ -12,7 +12,7 @@ from bench.harness.bench import say
 from bench.harness.errors import BenchError
 from bench.harness.results import Result
 from bench.kafka.outages.disks import can_mount
-from bench.kafka.outages.play import Outcome, play
+from bench.kafka.outages.play import Outcome, play_in_parts
 from bench.kafka.outages.schedule import draw
 from bench.kafka.outages.sides import ApacheNode, CorralNode
 
@@ -29,10 +29,11 @@ def _parser() -> argparse.ArgumentParser:
     add("--seed", type=int, default=1, help="of the schedule")
     add("--first", type=int, default=1, help="the number of the first outage")
     add("--outages", type=int, default=50, help="how many to play")
+    add("--jobs", type=int, default=1, help="how many clusters play a part of them, side by side")
     add("--steps", action="store_true", help="mix in an operator who mistreats files, or leaves a node down")
     add("--timeout", type=float, default=75, help="seconds until an operator steps in; longer on a busy machine")
     add("--base-dir", type=Path, help="where a directory for disks and logs is made; it stays after a failure")
-    add("--save", action="store_true", help="merge this side's counts into bench/results.json")
+    add("--save", action="store_true", help="merge this side's counts into build/bench/results.json")
     return parser
 
 
@@ -82,13 +83,13 @@ def _run(arguments: argparse.Namespace) -> int:
     outages = [
         draw(arguments.seed, arguments.first + index, with_steps=arguments.steps) for index in range(arguments.outages)
     ]
-    if not outages:
-        raise BenchError("--outages must be at least 1")
+    if not outages or arguments.jobs < 1:
+        raise BenchError("--outages and --jobs must be at least 1")
     if any(outage.cuts_power for outage in outages) and not can_mount():
         raise BenchError("the schedule has power failures, which need root, loop devices and mkfs.ext4")
     base = Path(tempfile.mkdtemp(prefix="corral-outages-", dir=arguments.base_dir)).resolve()
     say(f"disks and logs: {base}")
-    outcomes = list(play(side, outages, base, arguments.timeout))
+    outcomes = play_in_parts(side, outages, base, arguments.timeout, arguments.jobs)
     print(f"| Seed {arguments.seed} | {side.name} |\n|---|---|")
     for title, count in _counts(outcomes).items():
         print(f"| {title} | {count} |")

@@ -1,9 +1,11 @@
 """Plays outages on a cluster, and acts as its operator when it does not recover."""
 
+import multiprocessing
 import os
 import random
 import shutil
 import signal
+import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
@@ -16,6 +18,7 @@ from bench.harness.bench import say
 from bench.harness.broker_cluster import BrokerCluster
 from bench.harness.brokers import BrokerSide
 from bench.harness.errors import BenchError
+from bench.harness.server import use_share_of_ports
 from bench.kafka.outages import absence
 from bench.kafka.outages.application import PARTITIONS, TOPICS, Application, Verdict
 from bench.kafka.outages.cluster import Cluster
@@ -268,3 +271,29 @@ def play(side: BrokerSide, outages: Sequence[Outage], base: Path, timeout_s: flo
                     break
         if is_flawless:
             shutil.rmtree(directory)
+
+
+def play_in_parts(
+    side: BrokerSide, outages: Sequence[Outage], base: Path, timeout_s: float, jobs: int
+) -> list[Outcome]:
+    """Play consecutive parts of a schedule side by side, each on its own cluster. A cluster mostly waits."""
+    if jobs == 1:
+        return list(play(side, outages, base, timeout_s))
+    size = -(-len(outages) // jobs)
+    parts = [outages[first : first + size] for first in range(0, len(outages), size)]
+    calls = [(side, part, base, timeout_s, (index, len(parts))) for index, part in enumerate(parts)]
+    with multiprocessing.get_context("fork").Pool(len(parts), _end_with_parent) as pool:
+        return [outcome for outcomes in pool.starmap(_play_part, calls, 1) for outcome in outcomes]
+
+
+def _end_with_parent() -> None:
+    """The pool sends SIGTERM, also after Ctrl-C. A second exception would interrupt the unmounting of the disks."""
+    signal.signal(signal.SIGINT, lambda *_: None)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+
+
+def _play_part(
+    side: BrokerSide, outages: Sequence[Outage], base: Path, timeout_s: float, ports: tuple[int, int]
+) -> list[Outcome]:
+    use_share_of_ports(*ports)
+    return list(play(side, outages, base, timeout_s))

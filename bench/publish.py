@@ -12,11 +12,7 @@ from bench.harness.sides import REPOSITORY
 
 PAGES = (REPOSITORY / "README.md", REPOSITORY / "bench" / "RESULTS.md")
 _BLOCK = re.compile(r"(<!-- results: ([\w-]+) -->\n).*?(<!-- end -->)", re.DOTALL)
-_PICTURES = {
-    "churn": "resident memory over time",
-    "read-share": "throughput by the share of reads",
-    "failures": "throughput over time",
-}
+_PICTURES = {"failures": "throughput over time"}
 _README_ROWS = (
     ("ZooKeeper", "java-client", "reads", ("ops_s",)),
     ("ZooKeeper", "java-client", "writes", ("ops_s",)),
@@ -39,13 +35,10 @@ def _block(name: str, measured: list[Result]) -> str:
     chosen = [result for result in measured if result.measurement == name]
     if not chosen:
         return ""
-    is_one_commit = len({result.revision for result in measured}) == 1
-    table = results.table(chosen, names_losses=is_one_commit)
-    parts = [table.markdown(is_aligned=False)] if table.rows else []
+    table = results.table(chosen, names_losses=True)
+    parts = [re.sub(" {2,}", " ", table.markdown(is_aligned=False))] if table.rows else []
     if name in _PICTURES:
         parts.append(f"![{_PICTURES[name]}]({name}.svg)")
-    if not is_one_commit:
-        parts.append(f"Measured at {', '.join(dict.fromkeys(result.revision for result in chosen))}.")
     return "\n\n".join(parts)
 
 

@@ -5,11 +5,12 @@ import shutil
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
+from statistics import median
 from string import Template
 
 from bench import publish
 from bench.harness import results
-from bench.harness.results import OURS, Result
+from bench.harness.results import METRICS, OURS, Result, two_digits
 from bench.publication import plan
 from bench.publication.plan import Load
 
@@ -42,6 +43,19 @@ def add_kafkas_outages(measured: Sequence[Result], earlier: Sequence[Result]) ->
                 sides |= {side: counts for side, counts in same[result.title].figures[metric].items() if side != OURS}
 
 
+def _missed_goals(measured: Sequence[Result]) -> str:
+    """A paragraph, or nothing."""
+    missed = []
+    for goal in plan.GOALS:
+        for result in (each for each in measured if each.name == goal.load and goal.metric in each.figures):
+            sides, rival = result.figures[goal.metric], result.best_rival(goal.metric)
+            shown = two_digits(median(sides[OURS]) / (median(sides[rival]) if rival else 1))
+            if float(shown.replace(",", "")) > goal.limit:
+                figure = f"{METRICS[goal.metric].title}: {'a ratio of ' if rival else ''}{shown}"
+                missed.append(f"\n- {result.title}; {figure}, and the goal is {goal.limit}")
+    return f"\n\nThese figures miss our own goals, which is a **loss**, too:\n{''.join(missed)}" if missed else ""
+
+
 def results_page(measured: list[Result], failed: Sequence[Load], commit: str, machine: str) -> str:
     """The text of RESULTS.md."""
     compared = [result.is_loss(metric) for result in measured for metric in result.figures if result.best_rival(metric)]
@@ -51,6 +65,7 @@ def results_page(measured: list[Result], failed: Sequence[Load], commit: str, ma
         machine=machine,
         losses=sum(compared),
         compared=len(compared),
+        missed=_missed_goals(measured),
         failed=f"\n\n**Not measured, because they failed:** {', '.join(map(str, failed))}." if failed else "",
     )
     if not any(result.measurement == "outages" for result in measured):

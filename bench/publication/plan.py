@@ -59,6 +59,25 @@ class Step:
         return self.setup_s + sum(load.estimate_s for load in self.loads)
 
 
+@dataclass(frozen=True)
+class Goal:
+    """An upper bound that is stricter than being better than the rivals. The page names it if it is missed."""
+
+    load: str
+    metric: str
+    limit: float
+    """Of the ratio; of Corral's median if no rival has the metric."""
+
+
+GOALS = (
+    Goal("queue", "cpu_us", 0.35),
+    Goal("queue-explicit", "cpu_us", 0.35),
+    Goal("queue-flat-out", "cpu_us", 0.5),
+    Goal("forty+tls", "cpu_us", 0.45),
+    Goal("thirty+prepared+tls", "loop_percent", 45),
+)
+
+
 def narrow(steps: Sequence[Step], loads: Sequence[Load]) -> list[Step]:
     """The steps with only these loads."""
     narrowed = (replace(step, loads=tuple(load for load in step.loads if load in loads)) for step in steps)

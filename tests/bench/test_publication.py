@@ -192,8 +192,8 @@ def test_a_loss_is_published_also_in_a_metric_that_was_not_chosen():
     assert "worse in 2 of 3 compared" in page
     assert re.findall(r"(?m)^\|.*", page)[2:] == [
         "| A load | records/s | 3.0 | 4.0 | **0.75 loss** |",
-        "|     | CPU per record, µs | 1.0 | 2.0 | 0.50 |",
-        "|     | added resident memory, MiB | 8.0 | 0   | **loss** |",
+        "| | CPU per record, µs | 1.0 | 2.0 | 0.50 |",
+        "| | added resident memory, MiB | 8.0 | 0 | **loss** |",
     ]
     assert "## Outages" not in page
 

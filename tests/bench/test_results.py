@@ -1,5 +1,6 @@
 """The published tables are those of the result file, and show what a sceptic asks for."""
 
+import re
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -9,6 +10,7 @@ from bench.harness import results
 from bench.harness.errors import BenchError
 from bench.harness.results import Result
 from bench.kafka.workloads import cases_named
+from bench.publication import pages
 
 
 def measured(name="p100", seconds=10, **figures):
@@ -74,3 +76,17 @@ def test_loads_are_selected_by_name():
     for wrong in ("p7", "p100+ssl", "flat-out+rdkafka"):
         with pytest.raises(BenchError):
             cases_named((wrong,))
+
+
+def test_the_published_figures_are_of_one_commit_and_fit_their_page():
+    (revision,) = {result.revision for result in results.load(results.PUBLISHED)}
+    page = (results.PUBLISHED.parent / "RESULTS.md").read_text()
+    assert f"at commit {revision}." in page
+    assert len(page.encode()) <= pages.SIZE_MAX
+
+
+@pytest.mark.parametrize(("cpu_us", "percent", "missed"), [(35, 45, []), (39, 51, ["a ratio of 0.39", "51"])])
+def test_a_missed_goal_is_named(cpu_us, percent, missed):
+    queue = measured("queue", cpu_us={"Corral": [cpu_us], "Kafka 4.4": [100]})
+    page = pages.results_page([queue, measured("thirty+prepared+tls", loop_percent={"Corral": [percent]})], [], "", "")
+    assert re.findall(r": ([^:]*), and the goal is", page) == missed

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -18,6 +19,8 @@ APACHES = {"A": ApacheServer, "8": Apache38Server}
 JVM_ONLY = ("readonlymode.enabled", "java.security.auth.login.config", "zookeeper.fips-mode")
 """What Apache's servers do not take from ``zoo.cfg``."""
 SETTINGS = {"tickTime": "200", "initLimit": "150", "syncLimit": "150"}
+DIED_WITHOUT_LEADER = re.compile(r"Committed proposal cached out of order.*(\n\tat .*)*?\n\tat .*fastForwardDataBase")
+"""A race in Apache 3.9: a learner that has lost its leader replays its log while a worker still applies a commit."""
 
 
 class Mixed(Members):
@@ -69,6 +72,18 @@ class Mixed(Members):
                     return sid
             await asyncio.sleep(0.05)
 
+    async def supervise(self) -> None:
+        """Restart, once, each of Apache's members that has died of its own race, as a service manager would."""
+        restarted = set()
+        while True:
+            await asyncio.sleep(1)
+            for sid, server in list(self.apaches.items()):
+                if sid not in restarted and DIED_WITHOUT_LEADER.search(server.log):
+                    print(f"restarting Apache's server {sid}, which has died while it stopped following")
+                    restarted.add(sid)
+                    server.kill()
+                    self._start_apache(sid)
+
     def report(self) -> str:
         """The ends of the logs, for a test that fails."""
         return "\n".join("\n".join(each.log.splitlines()[-30:]) for each in self.apaches.values())
@@ -77,6 +92,7 @@ class Mixed(Members):
 @asynccontextmanager
 async def mixed(directory: Path, layout: str, observers: str = "", **settings: str) -> AsyncIterator[Mixed]:
     made = Mixed(directory, layout, observers, **settings)
+    supervising = asyncio.ensure_future(made.supervise())
     try:
         async with asyncio.timeout(PATIENCE_S):
             yield made
@@ -84,6 +100,7 @@ async def mixed(directory: Path, layout: str, observers: str = "", **settings: s
         print(made.report())
         raise
     finally:
+        supervising.cancel()
         for peer in made.peers.values():
             await peer.stop()
         for apache in made.apaches.values():

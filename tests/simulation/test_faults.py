@@ -44,6 +44,16 @@ def test_members_leave_and_join_under_load() -> None:
     assert {what for what in counts if what.startswith("reconfigured")} > {"reconfigured: leave"}
 
 
+def test_the_checksum_of_the_network_leaves_out_the_time_of_the_installation() -> None:
+    def checksum(built: str, mode: str) -> int:
+        network = Network(Timeline(), random.Random(1))
+        network.add_to_checksum(f"Zookeeper version: 3.9.4, built on {built} UTC\nMode: {mode}\n".encode())
+        return network.delivered
+
+    assert checksum("2026-01-01 07:38", "leader") == checksum("2026-02-02 14:41", "leader")
+    assert checksum("2026-01-01 07:38", "leader") != checksum("2026-01-01 07:38", "follower")
+
+
 RATES = {"quick": 1.25, "slow": 0.8}
 
 

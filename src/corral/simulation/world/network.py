@@ -58,6 +58,13 @@ class Network:
         host = self.hosts[address] = Host(self, name, address)
         return host
 
+    def add_to_checksum(self, data: bytes) -> None:
+        """Count bytes that are delivered now in ``delivered``."""
+        if data.startswith(b"Zookeeper version: "):
+            # This line of `srvr` has the time of the installation. A seed must give the same digest on every machine.
+            data = data.partition(b"\n")[2]
+        self.delivered = zlib.crc32(data, zlib.crc32(b"%r" % self.timeline.now, self.delivered))
+
     def delay(self, source: Host, target: Host) -> float:
         """Draw the delay of the next segment."""
         chance = self.chance
@@ -459,7 +466,7 @@ class End(asyncio.Transport):
 
     def _deliver(self, data: bytes) -> None:
         network, other = self.network, self.other
-        network.delivered = zlib.crc32(data, zlib.crc32(b"%r" % network.timeline.now, network.delivered))
+        network.add_to_checksum(data)
         if len(data) > 1 and network.chance.random() < 0.03:
             at = network.chance.randrange(1, len(data))
             other.loop.call_soon(other._take, data[:at])

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from corral.kafka.groups.classic.instance_ids import HeldJoinReply, with_member_id
 from corral.kafka.groups.classic.member import ClassicMember, find_metadata, rebalance_timeout_ms
@@ -121,10 +121,13 @@ class ClassicGroup(Group):
         listed = self.current_entry = super().listed()
         return listed
 
-    def __setattr__(self, name: str, value: object) -> None:
-        # The entry shows only attributes of the group itself, and heartbeats and commits set none of them.
-        object.__setattr__(self, "current_entry", None)
-        object.__setattr__(self, name, value)
+    # A type checker that sees this method accepts an assignment to any name, also a misspelt one.
+    if not TYPE_CHECKING:
+
+        def __setattr__(self, name: str, value: object) -> None:
+            # The entry shows only attributes of the group itself, and heartbeats and commits set none of them.
+            object.__setattr__(self, "current_entry", None)
+            object.__setattr__(self, name, value)
 
     def snapshot(self) -> _Snapshot:
         """All values that the group's description depends on; see :mod:`corral.kafka.groups.descriptions`."""

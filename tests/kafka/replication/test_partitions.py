@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from corral.kafka.log.partition_log import PartitionLog
+from corral.kafka.monitor.broker_metrics import _OF_PARTITIONS
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.brokers import (
     LeaderAndIsrPartitionState,
@@ -136,8 +137,10 @@ def test_a_single_replica_can_be_written_to_while_it_moves(replicas: Replicas) -
     partition.append(batch(b"a"), 0)
     assert partition.high_watermark == 1
     assert not partition.is_under_replicated
+    assert (_OF_PARTITIONS["atminisr"](partition), _OF_PARTITIONS["underminisr"](partition)) == (True, False)
     lead(replicas, epoch=1)
     assert not partition.has_enough_replicas
+    assert (_OF_PARTITIONS["atminisr"](partition), _OF_PARTITIONS["underminisr"](partition)) == (False, True)
     assert partition.is_under_replicated
 
 

@@ -218,7 +218,7 @@ def _partitions(broker: Broker) -> Iterator[Metric]:
 
 def _spare_replicas(partition: Partition) -> int:
     """How many replicas may leave the ISR before writes with all acknowledgements are refused."""
-    return len(partition.isr) - min(partition.log.config.min_insync_replicas, len(partition.replicas))
+    return len(partition.isr) - partition.min_isr
 
 
 def _labels(partition: Partition) -> dict[str, str]:

@@ -4,7 +4,9 @@ import shlex
 import sys
 
 import pytest
+from click.testing import CliRunner
 
+from corral.cli.main import corral
 from corral.system import extras
 from corral.system.extras import install_hint
 
@@ -36,3 +38,15 @@ def test_without_pip_the_hint_names_the_tool_that_made_the_environment(tmp_path,
     monkeypatch.setattr(sys, "prefix", str(prefix))
     monkeypatch.setattr(extras, "find_spec", lambda _: None)
     assert install_hint("s3").startswith(command.format(python=shlex.quote(sys.executable)) + " 'boto3>=")
+
+
+@pytest.mark.parametrize("command", ["check", "run"])
+def test_a_command_of_the_timeline_names_its_missing_libraries(tmp_path, monkeypatch, command):
+    path = tmp_path / "clicks.toml"
+    path.write_text('topic = "clicks"\nservers = "127.0.0.1:1"\ndimensions = ["page"]\n')
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setitem(sys.modules, "duckdb", None)
+    for name in ("corral.timeline.storage", "corral.timeline.rollup.fields"):
+        monkeypatch.delitem(sys.modules, name, raising=False)
+    result = CliRunner().invoke(corral, ["timeline", command, str(path)])
+    assert result.stderr == f"Error: duckdb is missing: install it with {install_hint('timeline')}\n"

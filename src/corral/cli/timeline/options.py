@@ -22,6 +22,7 @@ from corral.system.extras import install_hint
 from corral.system.settings.errors import ConfigError
 from corral.system.settings.redaction import redact_url
 from corral.timeline import DEFAULT_FOLDER
+from corral.timeline.errors import TimelineError
 
 if TYPE_CHECKING:
     import threading
@@ -40,6 +41,14 @@ class _LocalFolder(click.Path):
         return super().convert(value, param, ctx)
 
 
+def require_libraries() -> None:
+    """Raise ClickException, with the command that installs them, if the timeline's libraries are missing."""
+    try:
+        from corral.timeline.storage import DataSet  # noqa: F401 - for the message
+    except ImportError as error:
+        raise click.ClickException(f"{error.name} is missing: install it with {install_hint('timeline')}") from error
+
+
 def with_data(command: Callable[..., Any]) -> Callable[..., Any]:
     """The option for the folder, and errors in one line."""
 
@@ -56,13 +65,7 @@ def with_data(command: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(command)
     @completing_errors()
     def with_errors(**arguments: Any) -> None:
-        try:
-            from corral.timeline.errors import TimelineError
-            from corral.timeline.storage import DataSet  # noqa: F401 - for the message
-        except ImportError as error:
-            raise click.ClickException(
-                f"{error.name} is missing: install it with {install_hint('timeline')}"
-            ) from error
+        require_libraries()
         with report_storage_errors(), report_errors(TimelineError):
             command(**arguments)
 

@@ -20,6 +20,7 @@ from corral.cli.output import print_error, print_json, print_rows, report_errors
 from corral.cli.timeline.options import (
     client_properties,
     command_config_option,
+    require_libraries,
     stopping,
     table_options,
     task_options,
@@ -59,7 +60,7 @@ def _read(path: Path) -> Specification:
 @json_option
 def check(files: Sequence[Path], as_json: bool) -> None:
     """Read specifications, and show which columns the datasources will have."""
-    from corral.timeline.errors import TimelineError
+    require_libraries()
     from corral.timeline.rollup.fields import names_in_filters, names_in_transforms
 
     for path in files:

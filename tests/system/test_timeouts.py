@@ -7,6 +7,7 @@ from corral.cli.main import corral
 from corral.system import timeouts
 
 RELEASED_S = {"probe_s": 2, "query_s": 5, "connect_s": 10, "request_s": 10, "change_s": 20, "stop_s": 10}
+RELEASED_S |= {"remote_s": 30, "job_s": 60}
 
 
 @pytest.mark.parametrize(("text", "factor"), [("", 1), (" 2.5 ", 2.5), ("1000", 1000)])

@@ -13,12 +13,12 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Final
 
 from corral.console.errors import ConsoleError, UnavailableError
+from corral.system import timeouts
 
 if TYPE_CHECKING:
     import socket
 
 _LENGTH: Final = struct.Struct(">I")
-_TIMEOUT_S: Final = 90.0
 
 Answer = Callable[[str, dict[str, str]], Awaitable[dict[str, Any]]]
 
@@ -54,7 +54,7 @@ class Channel:
         waiting = self._waiting[number] = asyncio.get_running_loop().create_future()
         try:
             self.tell({"ask": command, "query": query, "number": number})
-            async with asyncio.timeout(_TIMEOUT_S):
+            async with asyncio.timeout(1.5 * timeouts.job_s()):
                 answer: dict[str, Any] = await waiting
         except TimeoutError:
             raise UnavailableError("the service does not answer") from None

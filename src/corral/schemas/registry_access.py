@@ -31,8 +31,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-_CHANGE_TIMEOUT_S: Final = 60.0
-"""A registry compiles a schema that it is sent, and may have to wait for its brokers."""
 _RESPONSE_BYTES_MAX: Final = 4 << 20
 _MEDIA_TYPE: Final = "application/vnd.schemaregistry.v1+json"
 _SEPARATOR: Final = re.compile(r"\s*,\s*(?=https?://)", re.IGNORECASE)
@@ -153,7 +151,7 @@ def _exchange(
             None if method == "GET" else b"" if body is None else json.dumps(body).encode(),
             headers,
             method=method,
-            timeout_s=timeout_s or (timeouts.query_s() if method == "GET" else _CHANGE_TIMEOUT_S),
+            timeout_s=timeout_s or (timeouts.query_s() if method == "GET" else timeouts.job_s()),
             max_bytes=_RESPONSE_BYTES_MAX,
             context=None if settings.tls is None else settings.tls.current(),
         )

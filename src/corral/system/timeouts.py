@@ -54,6 +54,16 @@ def change_s() -> float:
     return 20.0 * scale()
 
 
+def remote_s() -> float:
+    """For the response of a service that may be far away, such as an object store or Kubernetes."""
+    return 30.0 * scale()
+
+
+def job_s() -> float:
+    """For another process to finish a job that can take long, such as compiling a schema."""
+    return 60.0 * scale()
+
+
 def stop_s() -> float:
     """For a child process or a disk to finish when a server stops."""
     return 10.0 * scale()

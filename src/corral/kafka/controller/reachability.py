@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from corral.kafka.controller.request_batch import LiveBroker
+from corral.system import timeouts
 from corral.system.net.dialing import dial
 
 log: Final = logging.getLogger(__name__)
@@ -24,7 +25,6 @@ _RETURN_RETRY_S: Final = 0.2
 """Pause between the attempts to reach a broker that counts as ended."""
 _SILENCE_RETRY_S: Final = 1.0
 """Pause after an attempt that was not answered."""
-_TIMEOUT_S: Final = 10.0
 
 
 class Incarnation(NamedTuple):
@@ -127,7 +127,9 @@ class _Watch(asyncio.Protocol):
 
     async def _connect(self) -> None:
         self._lost.clear()
-        transport, _ = await dial(lambda: self, self.incarnation.host, self.incarnation.port, timeout_s=_TIMEOUT_S)
+        transport, _ = await dial(
+            lambda: self, self.incarnation.host, self.incarnation.port, timeout_s=timeouts.connect_s()
+        )
         own_address = transport.get_extra_info("sockname")
         if own_address is not None and own_address == transport.get_extra_info("peername"):
             # Linux connects a socket to itself if it happens to get the port that it looks for.

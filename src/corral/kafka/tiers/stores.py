@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, Final, NamedTuple, Protocol
 from urllib.parse import unquote, urlsplit
 
+from corral.system import timeouts
 from corral.system.disk.filesystem import REAL, sync_path
 from corral.system.extras import install_hint
 from corral.system.settings.redaction import redact_text
@@ -30,8 +31,6 @@ if TYPE_CHECKING:
 _PART: Final = ".part"
 _CHUNK_BYTES: Final = 1 << 20
 _MULTIPART_BYTES: Final = 16 << 20
-_TIMEOUT_S: Final = 30
-"""For a connection, and for each piece of an answer."""
 _DELETED_AT_ONCE: Final = 1000
 """The most that S3 takes."""
 _MISSING: Final = ("404", "NoSuchKey", "NotFound")
@@ -339,8 +338,8 @@ class Bucket:
                 is_chosen = f"AWS_{_CHECKSUMS.upper()}" in os.environ or _CHECKSUMS in session.get_scoped_config()
                 uses_md5 = _CHECKSUMS in Config.OPTION_DEFAULTS and not is_chosen
                 config = Config(
-                    connect_timeout=_TIMEOUT_S,
-                    read_timeout=_TIMEOUT_S,
+                    connect_timeout=timeouts.remote_s(),
+                    read_timeout=timeouts.remote_s(),
                     retries=retries,
                     max_pool_connections=32,
                     **({_CHECKSUMS: "when_required"} if uses_md5 else {}),

@@ -6,6 +6,7 @@ import threading
 from typing import TYPE_CHECKING, Final
 
 from corral.mysql.errors import ConflictError, UnreachableError
+from corral.system import timeouts
 from corral.system.backoff import Backoff
 from corral.system.clock import REAL_CLOCK, Clock
 from corral.system.http.client import HttpClient
@@ -16,7 +17,6 @@ from corral.system.settings.redaction import redact_url
 if TYPE_CHECKING:
     from corral.mysql.settings import Webhook
 
-_TIMEOUT_S: Final = 60.0
 _ATTEMPTS: Final = 4
 _FIRST_PAUSE_S: Final = 0.5
 """Short, because the server may only have closed an idle connection."""
@@ -48,7 +48,7 @@ class WebhookClient:
         self._settings = settings
         self._stopped = threading.Event()
         self._name = redact_url(settings.url, secret_path=True)
-        self._client = HttpClient(parse_url(settings.url), timeout_s=_TIMEOUT_S, uses_proxy=False)
+        self._client = HttpClient(parse_url(settings.url), timeout_s=timeouts.job_s(), uses_proxy=False)
 
     def close(self) -> None:
         """End the connection, also from another thread that waits for an answer."""

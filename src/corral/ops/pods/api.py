@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from urllib.parse import quote
 
 from corral.ops.container.volumes import path_of
+from corral.system import timeouts
 from corral.system.http.client import fetch
 from corral.system.net.address import Address
 
@@ -19,7 +20,6 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 _ACCOUNT: Final = "/var/run/secrets/kubernetes.io/serviceaccount"
-_TIMEOUT_S: Final = 30.0
 _MAX_BYTES: Final = 64 << 20
 
 
@@ -60,9 +60,9 @@ class Pod(NamedTuple):
 class KubernetesApi:
     """Uses the pod's ServiceAccount. Each method raises FileNotFoundError, PermissionError or another OSError."""
 
-    def __init__(self, environment: Mapping[str, str], timeout_s: float = _TIMEOUT_S) -> None:
+    def __init__(self, environment: Mapping[str, str], timeout_s: float | None = None) -> None:
         self._environment = environment
-        self._timeout_s = timeout_s
+        self._timeout_s = timeouts.remote_s() if timeout_s is None else timeout_s
 
     @property
     def is_configured(self) -> bool:

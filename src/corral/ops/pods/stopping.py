@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.ops.container.variables import ADMIN_PORT
 from corral.ops.pods.settings import own_ordinal
+from corral.system import timeouts
 from corral.system.backoff import Backoff
 from corral.system.http.client import fetch
 from corral.system.net.address import Address
@@ -21,7 +22,6 @@ if TYPE_CHECKING:
     from corral.ops.pods.api import KubernetesApi, Pod
 
 _LOCAL: Final = "127.0.0.1"
-_TIMEOUT_S: Final = 30.0
 UNREADY_S: Final = 300.0
 """A pod that is not ready for this long may stop. Otherwise no upgrade could repair a cluster that is down."""
 HUNG_S: Final = 60.0
@@ -32,7 +32,7 @@ def probe(host: str, path: str) -> str | None:
     """Why a route of a server's admin port fails; None if it succeeds."""
     url = f"http://{Address(host, int(ADMIN_PORT))}{path}"
     try:
-        response = fetch(url, timeout_s=_TIMEOUT_S, max_bytes=1 << 20, uses_proxy=False)
+        response = fetch(url, timeout_s=timeouts.remote_s(), max_bytes=1 << 20, uses_proxy=False)
     except OSError as error:
         return f"{path} does not respond: {error}"
     return None if response.is_success else "; ".join(response.body.decode(errors="replace").splitlines()) or path

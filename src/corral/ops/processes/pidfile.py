@@ -15,6 +15,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from corral.system import timeouts
+
 APACHE_CLASSES: Final = ("org.apache.zookeeper.server.quorum.QuorumPeerMain", "ZooKeeperServerMain")
 """By these the command line of Apache's server is known."""
 
@@ -124,7 +126,11 @@ def command_line(process: int) -> str:
         pass
     try:
         listing = subprocess.run(
-            ["ps", "-o", "args=", "-p", str(process)], capture_output=True, text=True, check=False, timeout=10
+            ["ps", "-o", "args=", "-p", str(process)],
+            capture_output=True,
+            text=True,
+            check=False,
+            timeout=timeouts.request_s(),
         )
     except (OSError, subprocess.TimeoutExpired):
         return ""

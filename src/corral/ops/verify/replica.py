@@ -44,8 +44,6 @@ _FOLLOWERS_SINCE: Final = 11
 _EMPTY_RESPONSES: Final = 3
 """After this many in a row, a local log has no record between the offset and its end (KAFKA-17076)."""
 _WAIT_MS: Final = 100
-_STORE_TIMEOUT_S: Final = 120.0
-"""A broker responds without records while it waits for tiered storage."""
 
 
 class Bounds(NamedTuple):
@@ -64,6 +62,11 @@ class _Response(NamedTuple):
     size: int
     throttle_ms: int
     damage: str | None = None
+
+
+def _tiered_timeout_s() -> float:
+    """How long a broker may respond without records, as it does while it waits for tiered storage."""
+    return 2 * timeouts.job_s()
 
 
 class Replica:
@@ -166,7 +169,7 @@ class Replica:
 
     async def probe(self, offset: int) -> Bounds:
         """Update :attr:`bounds` with a fetch of one batch."""
-        backoff = self._client.backoff(_STORE_TIMEOUT_S)
+        backoff = self._client.backoff(_tiered_timeout_s())
         while (response := await self._fetch(offset, 1, committed=True)).throttle_ms and not response.size:
             if backoff.expired:
                 raise UnreadableError(self.broker, f"broker {self.broker} throttles this client")
@@ -174,7 +177,7 @@ class Replica:
 
     async def read(self, offset: int, *, committed: bool, max_bytes: int | None = None) -> tuple[list[Batch], int]:
         """The next batches from an offset on, and the offset that follows them. Raises DifferenceError, too."""
-        backoff = self._client.backoff(_STORE_TIMEOUT_S if self.is_tiered else timeouts.change_s())
+        backoff = self._client.backoff(_tiered_timeout_s() if self.is_tiered else timeouts.change_s())
         empty, wait_ms = 0, 0
         while True:
             size = max_bytes or self._meter.request_bytes

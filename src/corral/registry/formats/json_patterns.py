@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 import re2
 
 from corral.schemas.kinds import SchemaError
+from corral.system import timeouts
 from corral.system.child_python import python_command
 
 if TYPE_CHECKING:
@@ -25,7 +26,6 @@ pattern, names = json.load(sys.stdin)
 pattern = re.compile(re.sub(r"\\(\\?<(?=\\w)", "(?P<", pattern), re.ASCII)
 print(json.dumps([name for name in names if pattern.search(name)]))
 """
-_CHILD_TIMEOUT_S: Final = 60.0
 
 
 def matching_names(pattern: str, names: tuple[str, ...], count_step: Callable[[int], None]) -> frozenset[str]:
@@ -45,7 +45,7 @@ def _match_by_backtracking(pattern: str, names: tuple[str, ...]) -> frozenset[st
     """For look-arounds and back references, which RE2 lacks. ``re`` can take hours, so it runs in a process."""
     command, request = python_command("-S", "-c", _CHILD), json.dumps([pattern, names]).encode()
     try:
-        ended = subprocess.run(command, input=request, capture_output=True, timeout=_CHILD_TIMEOUT_S, check=True)
+        ended = subprocess.run(command, input=request, capture_output=True, timeout=timeouts.job_s(), check=True)
     except subprocess.SubprocessError as error:
         reason = "its syntax is not supported" if getattr(error, "returncode", 0) > 0 else "it takes too long"
         raise SchemaError(f"the pattern {pattern[:200]} cannot be compared: {reason}") from None

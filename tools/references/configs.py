@@ -96,7 +96,9 @@ def _default(value: object, declaration: Declaration) -> str:
 
 def _described(key: str, meaning: str) -> str:
     if not meaning:
-        raise SystemExit(f"{key} has no description: give its field a docstring")
+        raise SystemExit(
+            f"{key} has no description: give its field a docstring, or a broker's key a line in descriptions.tsv"
+        )
     return meaning
 
 

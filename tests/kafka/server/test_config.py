@@ -77,7 +77,7 @@ def test_every_setting_has_kafkas_name_and_default() -> None:
                 continue
             known = known_keys().get(declaration.key)
             if known is None:
-                assert declaration.key.startswith(tuple(newer)), declaration.key
+                assert declaration.key.startswith(tuple(newer)), f"add {declaration.key} to `newer`"
             elif isinstance(declaration.value, (Whole, Switch)) and known.default and "share" not in known.name:
                 assert declaration.value.parse(known.default) == field.default, declaration.key
 

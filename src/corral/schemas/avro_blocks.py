@@ -14,6 +14,7 @@ import zlib
 from typing import TYPE_CHECKING, Any, BinaryIO, Final, NamedTuple
 
 from corral.schemas.kinds import SchemaError
+from corral.system.documents import VALUES_MAX, LimitError
 from corral.system.input_files import TooLargeError, format_limit
 
 if TYPE_CHECKING:
@@ -76,8 +77,11 @@ def read_records(
     """
     try:
         expand = _expander(header.codec)
+        are_empty = _takes_no_bytes(read)
         while first := file.read(1):
             count, size = _read_size(file, first), _read_size(file)
+            if are_empty:
+                _check_empty_count(count)
             if header.codec == "null" and size <= limit_bytes:
                 # A shortcut for files with a block for each record.
                 window = io.BytesIO(_read_exactly(file, size))
@@ -97,9 +101,25 @@ def read_records(
                 _check_rest(data[start:], iter(()), read, limit_bytes)
     except TooLargeError:
         raise
+    except LimitError as error:
+        raise SchemaError(f"the Avro file is above a limit: {error}") from None
     except Exception as error:
         reason = str(error) or type(error).__name__
         raise SchemaError(f"the Avro file is truncated or cannot be read: {reason}") from None
+
+
+def _takes_no_bytes(read: Callable[[BinaryIO], Any]) -> bool:
+    """Whether the records are empty. Then the end of a block's data does not end a count that is wrong."""
+    try:
+        read(io.BytesIO())
+    except Exception:
+        return False
+    return True
+
+
+def _check_empty_count(count: int) -> None:
+    if count > VALUES_MAX:
+        raise LimitError(f"a block has more than {VALUES_MAX:,} records that take no bytes")
 
 
 def _read_large_block(

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Any, BinaryIO, Final, TypeAlias
 
+from corral.schemas.avro_limits import HOOK, RecordLimits
 from corral.schemas.protobuf_values import View
 
 _EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
@@ -31,8 +32,6 @@ _UNITS_US: Final = {
 }
 """The logical types for times, each with the type that it annotates, and the length of its unit."""
 _NAMED: Final = ("record", "error", "enum", "fixed")
-_OWN: Final = "corral"
-"""The logical type under which fastavro calls this module. Other users of the library are not affected."""
 
 Time: TypeAlias = datetime.date | datetime.time | int
 """It stays a number if Python has no such date or time."""
@@ -91,7 +90,7 @@ def inline(schema: Any, named: Mapping[str, Any], view: View | None = None) -> A
         elif inner := {"array": "items", "map": "values"}.get(node["type"]):
             result[inner] = copy(node[inner])
         if view is not None and "logicalType" in result:
-            result |= {"logicalType": _OWN, _OWN: _converter(node, view)}
+            result |= {"logicalType": HOOK, HOOK: _converter(node, view)}
         return result
 
     return copy(schema)
@@ -130,15 +129,22 @@ def _read_uuid(text: str) -> uuid.UUID | str:
 
 
 def make_reader(fastavro: Any, parsed: Any, named: Mapping[str, Any], view: View) -> Callable[[BinaryIO], Any]:
-    """What reads one value from a stream. It raises the library's errors."""
-    for kind in ("int", "long", "bytes", "fixed", "string"):
-        fastavro.read.LOGICAL_READERS[f"{kind}-{_OWN}"] = lambda value, schema, _: schema[_OWN](value)
-    whole = inline(parsed, named, view)
+    """What reads one value from a stream. It raises the library's errors, and LimitError."""
+    for kind in ("int", "long", "bytes", "fixed", "string", "null", "record"):
+        fastavro.read.LOGICAL_READERS[f"{kind}-{HOOK}"] = lambda value, schema, _: schema[HOOK](value)
+    limits = RecordLimits(inline(parsed, named, view))
+    whole = limits.schema
     is_record = isinstance(whole, dict) and whole["type"] == "record"
     # The library would parse any schema but a record again for each value. One field adds no byte to the encoding.
     wrapper = {"type": "record", "name": "_CorralValue", "fields": [{"name": "value", "type": whole}]}
     record = fastavro.parse_schema(whole if is_record else wrapper, _ignore_default_error=True)
     read = fastavro.schemaless_reader
-    return (
+    read_value: Callable[[BinaryIO], Any] = (
         (lambda stream: read(stream, record, None)) if is_record else lambda stream: read(stream, record, None)["value"]
     )
+
+    def read_within_limits(stream: BinaryIO) -> Any:
+        limits.begin_record()
+        return read_value(stream)
+
+    return read_within_limits if limits.checks else read_value

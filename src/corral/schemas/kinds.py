@@ -16,7 +16,7 @@ from corral.schemas.json_values import to_json
 from corral.schemas.protobuf_imports import read_imports
 from corral.schemas.protobuf_indexes import Fit, Locator, list_messages, measure_fit, without_entries
 from corral.schemas.protobuf_values import View, from_dict, to_dict
-from corral.system.documents import parse_json
+from corral.system.documents import LimitError, parse_json
 from corral.system.extras import install_hint
 
 _SCHEMA_NESTING_MAX: Final = 900
@@ -106,6 +106,8 @@ def make_avro(text: str, named: dict[str, Any] | None = None, view: View = View.
         stream = io.BytesIO(data)
         try:
             value = read(stream)
+        except LimitError as error:
+            raise SchemaError(f"the data is above a limit: {error}") from None
         except Exception as error:
             raise SchemaError(f"the data does not fit to the schema: {type(error).__name__} {error}") from None
         if stream.tell() != len(data):

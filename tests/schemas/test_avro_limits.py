@@ -1,0 +1,110 @@
+"""Avro data that is small, but would take any amount of memory, time or stack."""
+
+from __future__ import annotations
+
+import io
+import json
+import threading
+
+import fastavro
+import pytest
+
+from corral.schemas.avro_limits import EMPTY_VALUES_MAX, LEVELS_MAX
+from corral.schemas.files import AvroReader
+from corral.schemas.framing import write_varint
+from corral.schemas.kinds import SchemaError, make_avro
+
+
+def record(name: str, **fields) -> dict:
+    return {"type": "record", "name": name, "fields": [{"name": key, "type": kind} for key, kind in fields.items()]}
+
+
+def array(items) -> dict:
+    return {"type": "array", "items": items}
+
+
+def count(number: int) -> bytes:
+    return write_varint(number << 1)
+
+
+def decoder(schema):
+    decode = make_avro(json.dumps(schema)).decode
+    return lambda data: decode(data, ())
+
+
+LIST = record("shop.Node", next=["null", "Node"])
+EMPTY = [
+    ("null", None),
+    ({"type": "null", "logicalType": "unknown"}, None),
+    ({"type": "fixed", "name": "F", "size": 0}, b""),
+    (record("E"), {}),
+    (record("a.E", a="null", b=record("b.E"), c="b.E"), {"a": None, "b": {}, "c": {}}),
+]
+
+
+@pytest.mark.parametrize(("items", "value"), EMPTY)
+def test_an_array_of_empty_values_has_a_limit(items, value):
+    decode = decoder(array(items))
+    with pytest.raises(SchemaError, match="more than 100,000 values that take no bytes"):
+        decode(count(EMPTY_VALUES_MAX + 1) + count(0))
+    assert decode(count(3) + count(0)) == [value] * 3
+
+
+def test_the_arrays_of_a_record_share_the_limit():
+    decode = decoder(record("R", first=record("E"), rest=array(array("E"))))
+    half = count(EMPTY_VALUES_MAX // 2) + count(0)
+    assert len(decode(count(2) + half * 2 + count(0))["rest"]) == 2
+    with pytest.raises(SchemaError, match="take no bytes"):
+        decode(count(3) + half * 3 + count(0))
+
+
+def test_nulls_that_take_a_byte_have_no_limit():
+    size = EMPTY_VALUES_MAX + 1
+    assert decoder(array(["null", "int"]))(count(size) + bytes(size) + count(0)) == [None] * size
+
+
+def test_empty_records_that_double_at_each_level_are_refused():
+    schema = record("E0")
+    for level in range(17):
+        schema = record(f"E{level + 1}", left=schema, right=f"E{level}")
+    with pytest.raises(SchemaError, match="take no bytes"):
+        decoder(schema)(b"")
+
+
+def test_a_recursive_type_has_a_limit_on_its_depth():
+    decode = decoder(LIST)
+    with pytest.raises(SchemaError, match="nested deeper than"):
+        decode(count(1) * (LEVELS_MAX // 3) + count(0))
+    assert decode(count(1) * 2 + count(0)) == {"next": {"next": {"next": None}}}
+
+
+def test_the_deepest_value_fits_the_stack_of_a_thread():
+    found = []
+    thread = threading.Thread(target=lambda: found.append(decoder(LIST)(count(1) * (LEVELS_MAX // 3 - 1) + count(0))))
+    thread.start()
+    thread.join()
+    assert found
+
+
+def test_a_record_that_contains_itself_is_refused():
+    with pytest.raises(SchemaError, match="nested deeper than"):
+        decoder(record("R", inner="R"))(b"")
+
+
+def test_a_wide_tree_is_not_deep():
+    decode = decoder(record("Tree", children=array("Tree")))
+    assert decode(count(LEVELS_MAX) + bytes(LEVELS_MAX + 1)) == {"children": [{"children": []}] * LEVELS_MAX}
+
+
+def test_a_chain_of_references_has_the_same_limit():
+    chain = [record("T0", a="int"), *(record(f"T{level + 1}", a=f"T{level}") for level in range(LEVELS_MAX))]
+    with pytest.raises(SchemaError, match="nested deeper than"):
+        decoder(chain)
+
+
+def test_a_block_of_empty_records_has_a_limit():
+    file = io.BytesIO()
+    fastavro.writer(file, record("E"), [], sync_marker=bytes(16))
+    reader = AvroReader(io.BytesIO(file.getvalue() + count(1 << 50) + count(0) + bytes(16)))
+    with pytest.raises(SchemaError, match="more than 1,000,000 records that take no bytes"):
+        next(iter(reader))

@@ -6,7 +6,11 @@ import datetime
 import json
 import math
 from decimal import Decimal
-from typing import Any
+from typing import Any, Final
+
+from corral.system.documents import LimitError
+
+_TOO_DEEP: Final = "it is nested too deeply to be converted to JSON"
 
 
 class Cell(str):
@@ -24,14 +28,21 @@ def parse_json(text: str | bytes) -> Any:
 
 
 def to_plain(value: Any) -> Any:
-    """A decoded value in JSON's types.
+    """A decoded value in JSON's types. Raises LimitError.
 
     Decimals are strings, times are ISO 8601, and each byte is the character with its number, as in Avro's JSON.
     """
+    try:
+        return _plain(value)
+    except RecursionError:
+        raise LimitError(_TOO_DEEP) from None
+
+
+def _plain(value: Any) -> Any:
     if isinstance(value, dict):
-        return {name: to_plain(item) for name, item in value.items()}
+        return {name: _plain(item) for name, item in value.items()}
     if isinstance(value, list):
-        return [to_plain(item) for item in value]
+        return [_plain(item) for item in value]
     if isinstance(value, float) and not math.isfinite(value):
         return json.dumps(value)
     if value is None or isinstance(value, (str, int, float)):
@@ -44,5 +55,8 @@ def to_plain(value: Any) -> Any:
 
 
 def to_json(value: Any, indent: int | None = None) -> str:
-    """A decoded value as JSON text, which :func:`parse_json` reads for encoding it again."""
-    return json.dumps(to_plain(value), ensure_ascii=False, indent=indent)
+    """A decoded value as JSON text, which :func:`parse_json` reads for encoding it again. Raises LimitError."""
+    try:
+        return json.dumps(_plain(value), ensure_ascii=False, indent=indent)
+    except RecursionError:
+        raise LimitError(_TOO_DEEP) from None

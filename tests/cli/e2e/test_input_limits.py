@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import gzip
 import io
+import json
 import re
 import zlib
 
@@ -46,6 +48,7 @@ FILES = {
     "columns.csv": "a," * 200_000,
     "deep.sql": "SELECT " + "(" * 100_000,
     "wide.sql": "SELECT " + "1," * 5_000_000,
+    "list.avsc": '{"type": "record", "name": "Node", "fields": [{"name": "next", "type": ["null", "Node"]}]}',
     "small.avsc": '"int"',
     "imports.proto": 'syntax = "proto3"; import "huge.proto"; message M {}',
     "schema.toml": 'topic = "t"\nformat = {type = "avro", schema = "huge"}\n',
@@ -132,6 +135,8 @@ CASES = [
     ("shell --server {zookeeper} import deep.json", DEEPER),
     ("topic consume t -b {brokers} --schema deep.avsc", DEEPER),
     ("topic consume t -b {brokers} --schema deep.proto", "recursion limit|nest"),
+    *((f"topic consume list -b {{brokers}} --schema list.avsc {form}", DEEPER) for form in ("", "--json")),
+    (f"{_PRODUCE} list.avro --key-field next", DEEPER),
     (f"{_PRODUCE} deep.json --input-format json", "[Nn]ested too deeply"),
     (f"{_PRODUCE} deep.json --json", "[Nn]ested too deeply"),
     (f"{_PRODUCE} deep.json --input-format lines --key-field a", "[Nn]ested too deeply"),
@@ -149,6 +154,10 @@ CASES = [
     ("snapshot summary snapshot.1", "no snapshot"),
     ("snapshot compare snapshot.1 snapshot.1", "no snapshot"),
     ("initialize new.cfg --snapshot huge", "no snapshot"),
+    ("initialize new.cfg --snapshot /dev/zero", "no snapshot"),
+    ("snapshot summary snapshot.3.gz", "no snapshot"),
+    ("restore finished -b {brokers} --dry-run", "complete.json is damaged"),
+    ("backup begun -b {brokers}", "plan.json is damaged"),
     ("log dump log.2", "log.2"),
 ]
 
@@ -171,6 +180,12 @@ def run(tmp_path_factory):
     directory = tmp_path_factory.mktemp("inputs")
     with Server() as server, Broker() as broker, capped_commands(directory) as run_line:
         broker.create_topic("t")
+        broker.create_topic("list")
+        (directory / "list.bin").write_bytes(b"\x02" * 1200 + b"\x00")
+        with (directory / "list.avro").open("wb") as file:
+            fastavro.writer(file, json.loads(FILES["list.avsc"]), [], sync_marker=bytes(16))
+            file.write(write_varint(2) + write_varint(1201 << 1) + (directory / "list.bin").read_bytes() + bytes(16))
+        assert run_line(f"topic produce list -b {broker.address} list.bin --input-format file").status == 0
         places = {"brokers": broker.address, "zookeeper": server.address, "closed": free_port()}
         for name, text in FILES.items():
             is_template = name.endswith((".properties", ".cfg")) or name in ("tasks.toml", "config.toml")
@@ -186,6 +201,10 @@ def run(tmp_path_factory):
         ):
             (directory / name).write_bytes(avro_file(codec, len(block), block + bytes(16)))
         (directory / "log.2").write_bytes(b"This file has text, and no transactions.")
+        (directory / "snapshot.3.gz").write_bytes(gzip.compress(bytes(1 << 20)) * 2048)
+        for path in (directory / "finished/complete.json", directory / "begun/plan.json"):
+            path.parent.mkdir()
+            path.write_text(DEEP)
         (directory / "member").mkdir()
         suffixes = ("", ".avsc", ".proto", ".desc", ".json", ".toml", ".yaml", ".pem")
         for name in (*(f"huge{suffix}" for suffix in suffixes), "member/myid", "log.2", "snapshot.1", "block.avro"):

@@ -168,7 +168,7 @@ class Archive:
             )
         try:
             self._sums = dict(json.loads(self._store.get(COMPLETE)))
-        except (ValueError, TypeError) as error:
+        except (ValueError, TypeError, RecursionError) as error:
             raise BackupError(f"{COMPLETE} is damaged: {error}") from None
 
 

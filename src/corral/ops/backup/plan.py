@@ -107,7 +107,7 @@ class Plan:
             topics = [_decode_topic(topic) for topic in stored.pop("topics")]
             groups = [_decode_group(name, group, version) for name, group in stored.pop("groups").items()]
             return cls(**stored, topics=topics, groups=groups)
-        except (ValueError, TypeError, KeyError) as error:
+        except (ValueError, TypeError, KeyError, RecursionError) as error:
             raise BackupError(f"{PLAN} is damaged: {error!r}") from None
 
 
@@ -129,7 +129,7 @@ class StoredPlan:
         for name in map(_name_of_change, range(1, changes + 1)):
             try:
                 topics |= {topic["name"]: _decode_topic(topic) for topic in json.loads(archive.get(name))["topics"]}
-            except (ValueError, TypeError, KeyError) as error:
+            except (ValueError, TypeError, KeyError, RecursionError) as error:
                 raise BackupError(f"{name} is damaged: {error!r}") from None
         return cls(replace(plan, topics=list(topics.values())), changes)
 

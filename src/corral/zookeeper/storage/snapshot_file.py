@@ -9,7 +9,7 @@ from __future__ import annotations
 import gzip
 import struct
 import zlib
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Final, Protocol
 
 from corral.jute.checksums import adler32
@@ -181,10 +181,7 @@ def write_snapshot(
 def read_snapshot_bytes(snapshot: SnapshotFile) -> bytes:
     """The file's content, decompressed. SnapshotError if it cannot be."""
     try:
-        if not snapshot.compression and snapshot.path.stat().st_size > FILE_BYTES_MAX:
-            # A large file of another kind is refused before it takes any memory.
-            with snapshot.path.open("rb") as file:
-                check_header(file.read(HEADER.size), snapshot.path)
+        _check_kind(snapshot)
         raw = snapshot.path.read_bytes()
     except OSError as error:
         raise DiskError("read the snapshot", error, snapshot.path) from error
@@ -196,6 +193,20 @@ def read_snapshot_bytes(snapshot: SnapshotFile) -> bytes:
     except (OSError, EOFError, zlib.error, ValueError) as error:
         raise SnapshotError(f"cannot be decompressed: {error}", snapshot.path) from None
     return raw
+
+
+def _check_kind(snapshot: SnapshotFile) -> None:
+    """Refuse a file of another kind at its first bytes, if it could take much memory. Raises OSError, SnapshotError."""
+    path, head = snapshot.path, b""
+    if snapshot.compression == "gz" and path.is_file():
+        # Even a small file can expand a thousandfold. Damage is reported when all of it is decompressed.
+        with gzip.open(path) as expanded, suppress(gzip.BadGzipFile, EOFError, zlib.error):
+            head = expanded.read(HEADER.size)
+    elif not snapshot.compression and (path.stat().st_size > FILE_BYTES_MAX or path.is_char_device()):
+        with path.open("rb") as file:
+            head = file.read(HEADER.size)
+    if len(head) == HEADER.size:
+        check_header(head, path)
 
 
 def _unsnap(raw: bytes) -> bytes:

@@ -32,6 +32,7 @@ from corral.ops.records.counting import find_last_records
 from corral.ops.records.reading import WAIT_S, Reading
 from corral.ops.reporter import counted
 from corral.schemas.kinds import SchemaError
+from corral.system.documents import LimitError
 
 if TYPE_CHECKING:
     from corral.kafka.protocol.partitions import TopicPartition
@@ -168,7 +169,7 @@ def consume(
     def show(partition: int, record: Record) -> None:
         try:
             write(formatter(partition, record))
-        except (OutputError, SchemaError) as error:
+        except (OutputError, SchemaError, LimitError) as error:
             reading.checkpoint()
             raise click.ClickException(f"offset {record.offset} of partition {partition}: {error}") from None
 

@@ -17,6 +17,7 @@ from corral.kafka.records.json_lines import NewRecord, RecordFormatError, parse_
 from corral.schemas.files import AvroReader
 from corral.schemas.json_values import Cell, to_json, to_plain
 from corral.schemas.protobuf_fields import read_fields
+from corral.system.documents import LimitError
 from corral.system.input_files import TooLargeError
 from corral.system.json_text import (
     STRING,
@@ -300,6 +301,8 @@ class RecordReader:
                 self.location = f"record {number + 1}"
         except TooLargeError as error:
             raise InputError(f"{error}; raise that with -X queue.buffering.max.kbytes") from None
+        except LimitError as error:
+            raise InputError(str(error)) from None
 
     def read_protobuf(self) -> Iterator[NewRecord]:
         """Each message follows its length as a varint, as Java's ``writeDelimitedTo`` writes it."""

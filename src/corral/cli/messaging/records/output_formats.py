@@ -34,7 +34,7 @@ class Formatter(Protocol):
     """One output format."""
 
     def __call__(self, partition: int, record: Record, /) -> bytes:
-        """The output for a record. Raises OutputError and SchemaError."""
+        """The output for a record. Raises OutputError, SchemaError and LimitError."""
 
 
 def _json_text(decoded: Decoded, data: bytes) -> str:

@@ -62,6 +62,12 @@ def test_faults_name_their_place(kind: str, text: str, fault: str | None) -> Non
     assert found is None if fault is None else fault in (found or "")
 
 
+def test_the_check_of_yaml_ends_at_the_limit_on_values(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("corral.console.contents.VALUES_MAX", 4)
+    assert find_fault("yaml", "[a, b, c]") is None
+    assert find_fault("yaml", "[a, b, c, d]") == "it has more than 4 values"
+
+
 def test_wrong_content_is_refused() -> None:
     with pytest.raises(ConsoleError, match="not base64"):
         encode({"base64": "?"})

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from starlette.responses import JSONResponse, Response, StreamingResponse
+from starlette.responses import Response, StreamingResponse
 from starlette.routing import Route
 
 from corral.client import ClientClosedError, ConnectionLoss, KeeperError, NoAuthError, NoNodeError, ReplyTooLargeError
@@ -160,7 +160,7 @@ def api(path: str, handler: Handler, *, method: str = "GET", role: Role | None =
             return _respond(await handler(call), state.stopping, lambda: state.sessions.is_valid(call.session))
         except _EXPLAINED as error:
             return _refuse(str(error), _status_of(error))
-        except ValueError as error:
+        except (ValueError, OverflowError) as error:
             # Such as a number that is none, or a permission that does not exist.
             log.debug("the console refuses %s", request.url.path, exc_info=True)
             return _refuse(str(error), HTTPStatus.BAD_REQUEST)
@@ -178,7 +178,8 @@ def _status_of(error: Exception) -> int:
 
 
 def _refuse(message: str, status: int) -> Response:
-    return JSONResponse({"error": message}, status)
+    # The message may quote half of a surrogate pair, which JSONResponse cannot encode.
+    return Response(_encode({"error": message}), status, media_type="application/json")
 
 
 def _respond(answer: object, stopping: asyncio.Event, is_logged_in: Callable[[], bool]) -> Response:
@@ -200,11 +201,12 @@ async def _stream(
 ) -> AsyncIterator[bytes]:
     """The items as server-sent events. An error is the last one, with the name ``failed``."""
     waiting: asyncio.Future[object] | None = None
+    both: set[asyncio.Future[Any]] = set()
     over = asyncio.ensure_future(stopping.wait())
     try:
         while True:
             waiting = waiting or asyncio.ensure_future(anext(items))
-            both: set[asyncio.Future[Any]] = {waiting, over}
+            both = {waiting, over}
             await asyncio.wait(both, timeout=_STILL_THERE_S, return_when=asyncio.FIRST_COMPLETED)
             if over.done() or not is_logged_in():
                 return
@@ -229,6 +231,8 @@ async def _stream(
             waiting.cancel()
             with contextlib.suppress(asyncio.CancelledError, StopAsyncIteration, Exception):
                 await waiting
+            # Its error refers to this frame. That cycle would keep the request's body until a full collection.
+            del waiting, both
         close = getattr(items, "aclose", None)
         if close is not None:
             await close()

@@ -113,11 +113,15 @@ def _check_json(text: str) -> str | None:
 def _check_yaml(text: str) -> str | None:
     try:
         # Events only: no object, no tag and no alias is made real.
-        depth = 0
+        depth = values = 0
         for event in yaml.parse(text, Loader=_YAML):
             depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
             if depth > _NESTING_MAX:
                 return "too many levels"
+            # This runs on the event loop, and a million values take about a second.
+            values += isinstance(event, yaml.NodeEvent)
+            if values > VALUES_MAX:
+                return f"it has more than {VALUES_MAX:,} values"
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark
         place = f"line {mark.line + 1}, column {mark.column + 1}: " if mark is not None else ""

@@ -24,8 +24,10 @@ from corral.timeline.errors import ChangeRefusedError
 from corral.timeline.http.server import TimelineServer
 from corral.timeline.tasks.supervisors import FILE, Supervisors
 from tests.support.certificates import client_context, write_pem
+from tests.support.kept_memory import without_collector
 from tests.support.timeline_data import make_data_set
 
+MIB = 1 << 20
 ROWS = [
     {TIME: f"2026-01-01T{hour:02}:30:00Z", "region": region, "count": hour + 1, "price": hour / 2}
     for hour in range(4)
@@ -48,6 +50,36 @@ def server(tmp_path_factory):
 
 def ask(server, query, **fields):
     return requests.post(f"{server.url}/druid/v2/sql/", json={"query": query} | fields, timeout=60)
+
+
+@pytest.mark.parametrize(
+    ("query_id", "header"), [("größe 1/2", "größe 1/2"), ("я", "%D1%8F"), ("a\nb", "a%0Ab"), ("a ", "a%20")]
+)
+def test_a_query_may_have_any_id(server, query_id, header):
+    assert ask(server, "SELECT 1", context={"sqlQueryId": query_id}).headers["X-Druid-SQL-Query-Id"] == header
+    native = {"queryType": "timeBoundary", "dataSource": "visits", "context": {"queryId": query_id}}
+    assert requests.post(f"{server.url}/druid/v2", json=native, timeout=60).headers["X-Druid-Query-Id"] == header
+
+
+def test_huge_numbers_and_half_characters_are_errors_of_the_client(server):
+    response = ask(server, "SELECT 1", context={"timeout": 10**400})
+    assert (response.status_code, "too large" in response.json()["errorMessage"]) == (400, True)
+    assert ask(server, "SELECT ?", parameters=[{"type": "\ud800", "value": 1}]).json()["persona"] == "USER"
+
+
+def test_a_refused_query_is_freed_at_once(server):
+    with without_collector() as kept_bytes:
+        for _ in range(8):
+            assert ask(server, "SELECT '", padding="x" * MIB).status_code == 400
+        assert kept_bytes() < 8 * MIB
+
+
+def test_large_statements_do_not_pile_up(server, monkeypatch):
+    monkeypatch.setattr("corral.system.http.web_server._UNCOLLECTED_BYTES_MAX", 2 * MIB)
+    with without_collector() as kept_bytes:
+        for _ in range(16):
+            assert ask(server, f"SELECT regoin FROM visits WHERE region = '{'x' * MIB}'").status_code == 400
+        assert kept_bytes() < 10 * MIB
 
 
 def test_pydruid_reads_rows(server):

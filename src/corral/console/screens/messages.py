@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Final
 
@@ -17,6 +16,7 @@ from corral.console.messaging.records import leaders_of, produce, read_partition
 from corral.console.messaging.search import Search, follow
 from corral.kafka.protocol.partitions import EARLIEST
 from corral.schemas.kinds import SchemaError
+from corral.system.documents import parse_json
 from corral.system.http.users import Role
 
 if TYPE_CHECKING:
@@ -69,9 +69,9 @@ def _partitions(call: Call) -> list[int] | None:
 def _positions(call: Call, name: str) -> dict[int, int]:
     """Offsets by partition, as an earlier search has returned them."""
     try:
-        found = json.loads(call.parameter(name, "{}"))
+        found = parse_json(call.parameter(name, "{}"))
         return {int(partition): int(offset) for partition, offset in found.items()}
-    except (ValueError, TypeError, AttributeError):
+    except (ValueError, OverflowError, TypeError, AttributeError):
         raise ConsoleError(f"{name} must be an object with offsets") from None
 
 

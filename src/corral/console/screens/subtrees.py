@@ -191,6 +191,8 @@ async def _reported(work: Callable[[Callable[[Outcome, str], None]], Awaitable[T
         yield {"done": tally.as_object(), "text": str(tally)}
     finally:
         task.cancel()
+        # The task's error refers to this frame. That cycle would keep a refused file until a full collection.
+        del task
 
 
 ROUTES: Final = [

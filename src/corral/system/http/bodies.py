@@ -55,6 +55,11 @@ class LimitedRequest:
         self._has_response = False
         self._refusal: tuple[HTTPStatus, str] | None = None
 
+    @property
+    def body_bytes(self) -> int:
+        """How much of the body the application has read."""
+        return self._bytes
+
     async def serve(self, app: ASGIApp, send: Send, refuse: Callable[[HTTPStatus, str], Response]) -> None:
         """Run the application, or send what ``refuse`` makes of a status and a message."""
 

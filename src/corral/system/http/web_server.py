@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import ssl
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
 
 
 _ABORT_LIMIT_S: Final = 1.0
+_LARGE_BODY_BYTES: Final = 256 << 10
+_UNCOLLECTED_BYTES_MAX: Final = 64 << 20
 
 
 class _Server(uvicorn.Server):
@@ -109,6 +112,7 @@ class WebServer:
             )
         )
         self._serving: asyncio.Task[None] | None = None
+        self._uncollected_bytes = 0
 
     async def _guarded(self, scope: Scope, receive: Receive, send: Send) -> None:
         # There are no other types of scope: WebSockets and the lifespan protocol are switched off.
@@ -118,7 +122,22 @@ class WebServer:
             await _refuse(HTTPStatus.FORBIDDEN, reason)(scope, receive, send)
             return
         scope.setdefault("state", {})["is_local"] = self._guard.is_local(headers, peer, scope["http_version"])
-        await LimitedRequest(scope, headers, receive, self._body_bytes_max).serve(self._app, send, self._refuse)
+        request = LimitedRequest(scope, headers, receive, self._body_bytes_max)
+        try:
+            await request.serve(self._app, send, self._refuse)
+        finally:
+            self._collect_after(request.body_bytes)
+
+    def _collect_after(self, body_bytes: int) -> None:
+        """Free what large bodies have left in reference cycles, such as the tree of a SQL statement.
+
+        Python's collector counts objects, not bytes, so a few long strings never make it run.
+        """
+        if body_bytes >= _LARGE_BODY_BYTES:
+            self._uncollected_bytes += body_bytes
+            if self._uncollected_bytes >= _UNCOLLECTED_BYTES_MAX:
+                self._uncollected_bytes = 0
+                gc.collect()
 
     async def start(self, address: str, port: int) -> None:
         """Return once clients can connect. Port 0 is any free one. Raises OSError, ConfigError."""

@@ -63,6 +63,7 @@ def make_app(
             TimelineError: _refuse,
             StorageError: _refuse,
             RecursionError: _refuse,
+            OverflowError: _refuse,
             HTTPException: _refuse_http,
             Exception: _refuse,
         },

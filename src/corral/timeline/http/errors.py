@@ -66,6 +66,8 @@ def describe(error: Exception) -> tuple[HTTPStatus, dict[str, Any]]:
     """The status and the body of the answer to a request that failed."""
     if isinstance(error, RecursionError):
         error = QueryError("the request has too many levels")
+    elif isinstance(error, OverflowError):
+        error = QueryError(f"the request has a number that is too large: {error}")
     if isinstance(error, ApiError):
         status, name = error.status, error.error
     else:
@@ -79,6 +81,7 @@ def describe(error: Exception) -> tuple[HTTPStatus, dict[str, Any]]:
         "errorCode": "legacyQueryException",
         "persona": "OPERATOR" if status is HTTPStatus.INTERNAL_SERVER_ERROR else "USER",
         "category": category,
-        "errorMessage": str(error) or type(error).__name__,
+        # The message may quote half of a surrogate pair, which UTF-8 cannot encode.
+        "errorMessage": str(error).encode(errors="replace").decode() or type(error).__name__,
         "context": {},
     }

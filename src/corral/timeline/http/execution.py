@@ -94,6 +94,8 @@ class _Work:
             return computing.result()
         finally:
             leaving.cancel()
+            # Its error refers to this frame. That cycle would keep a refused query until a full collection.
+            del computing, either
 
     def close(self) -> None:
         """Free what the query holds, also if it still computes."""
@@ -103,6 +105,8 @@ class _Work:
             return
         if self._computing is not None and not self._computing.cancelled():
             self._computing.exception()  # was reported, or nobody waits for it
+        # Its error refers to this object, which is another cycle.
+        self._computing = None
         if self._pieces is not None and hasattr(self._pieces, "close"):
             self._pieces.close()
 

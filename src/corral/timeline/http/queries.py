@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+import re
 import uuid
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final
-from urllib.parse import unquote_plus
+from urllib.parse import quote, unquote_plus
 
 from starlette.responses import Response
 from starlette.routing import Route
@@ -36,6 +37,7 @@ log = logging.getLogger(__name__)
 _ROWS_AT_ONCE: Final = 8192
 _CANCEL_TRIES: Final = 12
 _CANCEL_AGAIN_S: Final = 0.02
+_HEADER_VALUE: Final = re.compile(r"(?![ \t])[\t\x20-\xff]*(?<![ \t])")
 
 
 class QueryRoutes:
@@ -67,7 +69,7 @@ class QueryRoutes:
         # Known before the statement is read, so that the answer can name it. A SET in the statement cannot change it.
         query_id = str(context.get("sqlQueryId") or context.get("queryId") or uuid.uuid4())
         parameters = read_parameters(given.get("parameters"))
-        answer_headers = {"X-Druid-SQL-Query-Id": query_id}
+        answer_headers = {"X-Druid-SQL-Query-Id": _as_header(query_id)}
 
         def start() -> Iterator[str]:
             statement = prepare(
@@ -115,7 +117,7 @@ class QueryRoutes:
         query = await read_json(request)
         context = query.get("context") or {}
         query_id = str(context.get("queryId") or uuid.uuid4()) if isinstance(context, dict) else str(uuid.uuid4())
-        headers = {"X-Druid-Query-Id": query_id}
+        headers = {"X-Druid-Query-Id": _as_header(query_id)}
 
         def start() -> Iterator[str]:
             pieces = native_queries.run(self._database, query, query_id)
@@ -144,6 +146,11 @@ class QueryRoutes:
             await asyncio.sleep(backoff.next())
             self._database.cancel(query_id)
         return is_known
+
+
+def _as_header(query_id: str) -> str:
+    """The id that a client has chosen. If a header cannot carry it, it is escaped as in the URL that cancels it."""
+    return query_id if _HEADER_VALUE.fullmatch(query_id) else quote(query_id, safe="", errors="replace")
 
 
 async def _read_sql(request: Request) -> dict[str, Any]:

@@ -8,7 +8,7 @@ import random
 import socket
 from typing import TYPE_CHECKING, Final, NamedTuple, Self, TypeVar
 
-from corral.kafka.client.connection import AuthenticationFailedError, BrokerConnection
+from corral.kafka.client.connection import AuthenticationFailedError, BrokerConnection, check_strings
 from corral.kafka.client.diagnosis import explain_failure, is_refusal
 from corral.kafka.client.errors import BrokerError, ClientError, NoBrokerError, RefusedError, UnavailableError, check
 from corral.kafka.protocol.errors import ErrorCode
@@ -256,6 +256,7 @@ class KafkaClient:
         request = MetadataRequest(topics=named, allow_auto_topic_creation=False)
         response = await self.request(await self.any_broker(), request, MetadataResponse)
         if not response.brokers:
+            check_strings(request)
             raise UnavailableError("the broker has no metadata of its cluster yet")
         self._brokers = {broker.node_id: Address(broker.host, broker.port) for broker in response.brokers}
         self._controller_id = response.controller_id

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, TypeVa
 from corral.kafka.client.errors import DisconnectedError, UnsupportedError
 from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.limits import STRING_BYTES_MAX
 from corral.kafka.protocol.messages.cluster import ApiVersionsRequest, ApiVersionsResponse
 from corral.kafka.protocol.messages.security import (
     SaslAuthenticateRequest,
@@ -20,6 +21,7 @@ from corral.kafka.protocol.messages.security import (
     SaslHandshakeResponse,
 )
 from corral.kafka.protocol.primitives import ProtocolError
+from corral.kafka.protocol.structs import Struct
 from corral.sasl.exchange import AuthenticationError
 from corral.system.native import Shared, shared_with_c
 from corral.system.net.address import Address
@@ -308,6 +310,7 @@ class BrokerConnection(asyncio.BufferedProtocol):
             raise UnsupportedError(f"the broker {self.address} cannot take this {name} request: {error}") from None
         decoded = await response
         if decoded is None:
+            check_strings(request)
             reason = "does not respond in time" if isinstance(self._loss, TimeoutError) else "has closed the connection"
             raise DisconnectedError(f"the broker {self.address} {reason} ({name} request)")
         return decoded
@@ -509,6 +512,24 @@ class BrokerConnection(asyncio.BufferedProtocol):
             return False
         done(response)
         return bool(self._waiting) or not self.is_ending
+
+
+def check_strings(request: Message) -> None:
+    """Raise UnsupportedError if a request has a string that no broker takes, so that a retry cannot help.
+
+    A broker closes the connection or sends an empty response. Call this only then, because it reads every field.
+    """
+    if (size := _longest_string(request)) > STRING_BYTES_MAX:
+        raise UnsupportedError(f"a string has {size:,} bytes, and Kafka's protocol allows {STRING_BYTES_MAX:,}")
+
+
+def _longest_string(value: object) -> int:
+    """The bytes of the longest string in a request, or in a part of one."""
+    if isinstance(value, str):
+        return len(value.encode())
+    if isinstance(value, Struct):
+        value = [getattr(value, name) for name in value._fields]
+    return max(map(_longest_string, value), default=0) if isinstance(value, list | tuple) else 0
 
 
 def _resolve(future: asyncio.Future[T], value: T) -> None:

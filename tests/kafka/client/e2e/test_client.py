@@ -222,6 +222,16 @@ def test_which_errors_are_retried():
     assert str(BrokerError(30000, "New.")) == "New (error 30000)"
 
 
+async def test_a_string_that_the_protocol_cannot_carry_is_not_retried(tmp_path):
+    async with running_broker(tmp_path) as services:
+        properties = ClientProperties(bootstrap_servers=f"127.0.0.1:{services.broker.endpoints[0].port}")
+        async with KafkaClient(properties) as client:
+            with pytest.raises(UnsupportedError, match="a string has 32,768 bytes") as refusal:
+                await client.metadata(["ä" * 16_384])
+            assert not refusal.value.is_retriable
+            assert (await client.metadata()).brokers
+
+
 def test_closing_ends_a_connection_that_is_being_opened():
     connection = Mock()
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from corral.system.errors import StorageError
 from corral.timeline import manifest as manifests
@@ -18,9 +19,19 @@ if TYPE_CHECKING:
     from corral.system.clock import Clock
     from corral.timeline.iceberg.table import IcebergTable
 
+_NAME_BYTES_MAX: Final = 255
+
 
 class UnknownDataSetError(TimelineError):
     """There is no datasource of this name."""
+
+
+def _is_file_name(name: str) -> bool:
+    try:
+        is_short = len(os.fsencode(name)) <= _NAME_BYTES_MAX
+    except UnicodeEncodeError:
+        return False
+    return is_short and name not in ("", ".", "..") and "/" not in name and "\0" not in name
 
 
 class Catalog:
@@ -40,8 +51,8 @@ class Catalog:
 
     def manifest(self, name: str) -> Manifest:
         """The datasource as it is now. Raises UnknownDataSetError and StorageError."""
-        if name in ("", ".", "..") or "/" in name or "\0" in name:
-            raise UnknownDataSetError(f"there is no datasource {name!r}")
+        if not _is_file_name(name):
+            raise UnknownDataSetError(f"there is no datasource {name[:_NAME_BYTES_MAX]!r}")
         directory = self.home / name
         try:
             status = (directory / manifests.FILE).stat()

@@ -67,6 +67,22 @@ def test_huge_numbers_and_half_characters_are_errors_of_the_client(server):
     assert ask(server, "SELECT ?", parameters=[{"type": "\ud800", "value": 1}]).json()["persona"] == "USER"
 
 
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {"dataSource": "x" * 5000},
+        {"dataSource": "\ud800"},
+        {"limitSpec": {"type": ["default"]}},
+        {"postAggregations": [{"type": "thetaSketchEstimate", "name": "p", "field": {"type": []}}]},
+    ],
+)
+def test_odd_fields_of_a_native_query_are_errors_of_the_client(server, fields):
+    query = {"queryType": "groupBy", "dataSource": "visits", "intervals": ["2000/2100"], "granularity": "all"}
+    query |= {"dimensions": ["region"]}
+    assert requests.post(f"{server.url}/druid/v2", json=query, timeout=60).status_code == 200
+    assert requests.post(f"{server.url}/druid/v2", json=query | fields, timeout=60).status_code in (400, 404)
+
+
 def test_a_refused_query_is_freed_at_once(server):
     with without_collector() as kept_bytes:
         for _ in range(8):

@@ -42,7 +42,7 @@ def _time_format(value: Value, function: dict[str, Any], scope: Scope, place: st
     time = as_time(value) if has_number else parse_time(as_string(value), None, None)
     if function.get("granularity") is not None:
         time = parse_granularity(function["granularity"], f"{place}.granularity").floor(time, scope)
-    if function.get("locale") not in {None, "en", "en-US", "en-GB"}:
+    if function.get("locale") not in (None, "en", "en-US", "en-GB"):
         raise SpecificationError(f"{place}.locale", f"{function['locale']!r} is not supported, only English")
     pattern = function.get("format")
     if pattern is None:

@@ -9,10 +9,14 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Final, NamedTuple, Self
 
 from corral.timeline.columns import TIME, Column, ColumnType, quote, split_values, text
+from corral.timeline.errors import SpecificationError
 from corral.timeline.expressions.multi_value import each_of
 
 if TYPE_CHECKING:
     from corral.timeline.expressions.periods import Interval
+
+_PARAMETERS_MAX: Final = 250_000
+"""DuckDB takes about 5 KB for each, outside its own limit on memory."""
 
 
 class ValueType(enum.StrEnum):
@@ -106,7 +110,9 @@ class Scope:
         return cls(values)
 
     def bind(self, value: object) -> str:
-        """The parameter that stands for ``value``."""
+        """The parameter that stands for ``value``. Raises SpecificationError."""
+        if len(self.parameters) >= _PARAMETERS_MAX:
+            raise SpecificationError("query", f"it has more than {_PARAMETERS_MAX:,} values")
         self.parameters.append(value)
         return f"${len(self.parameters)}"
 

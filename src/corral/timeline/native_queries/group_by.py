@@ -103,7 +103,7 @@ def _limit(groups: Groups, given: object, first: list[str], place: str) -> str:
     ``first`` comes before all that if no columns are given.
     """
     spec = Fields(given or {}, place).given
-    if spec.get("type", "default") not in {"default", "noop"}:
+    if spec.get("type", "default") not in ("default", "noop"):
         raise SpecificationError(f"{place}.type", f"{spec['type']!r} is not supported")
     orders = []
     for i, each in enumerate(Fields.list_of(spec.get("columns"), object, f"{place}.columns")):

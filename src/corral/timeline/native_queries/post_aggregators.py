@@ -132,7 +132,7 @@ def _estimate(given: _PostAggregator) -> Value:
     if field is None:
         return _distinct(given.aggregate(), given.place)
     field = Fields(field, f"{given.place}.field").given
-    if field.get("type") not in {"thetaSketchSetOp", "HLLSketchUnion"}:
+    if field.get("type") not in ("thetaSketchSetOp", "HLLSketchUnion"):
         return _distinct(given.aggregate(), given.place)
     return _size_of_sets(field, given)
 
@@ -157,14 +157,14 @@ def _size_of_sets(operation: dict[str, Any], given: _PostAggregator) -> Value:
 
     def parts_of(each: dict[str, Any], place: str, depth: int) -> Callable[[int], bool]:
         """Whether a part of the diagram, given by the bits of the sets it lies in, belongs to the result."""
-        if each.get("type") in {"fieldAccess", "finalizingFieldAccess"}:
+        if each.get("type") in ("fieldAccess", "finalizingFieldAccess"):
             aggregate = _PostAggregator(each, given.aggregation, place, depth).aggregate()
             _distinct(aggregate, place)
             if aggregate.state not in states:
                 states.append(aggregate.state)
             bit = 1 << states.index(aggregate.state)
             return lambda part: bool(part & bit)
-        if depth > _SETS_MAX or each.get("type") not in {"thetaSketchSetOp", "HLLSketchUnion"}:
+        if depth > _SETS_MAX or each.get("type") not in ("thetaSketchSetOp", "HLLSketchUnion"):
             raise SpecificationError(place, f"post-aggregators of type {each.get('type')!r} are not sets")
         function = str(each.get("func", "UNION")).upper()
         fields = Fields.list_of(each.get("fields"), dict, f"{place}.fields")

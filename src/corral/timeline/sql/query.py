@@ -32,6 +32,8 @@ _SET_OPERATIONS: Final[dict[type[exp.Expr], str]] = {
     exp.Except: "EXCEPT",
     exp.Intersect: "INTERSECT",
 }
+_DIGITS_MAX: Final = 100
+"""Python refuses to convert a number with thousands of digits."""
 _SYSTEM_SCHEMAS: Final = {"information_schema", "sys"}
 
 
@@ -443,6 +445,8 @@ def _whole(node: exp.Expr | None, word: str) -> int:
         return 1  # FETCH FIRST ROW ONLY
     if not isinstance(node, exp.Literal) or not node.name.isdecimal():
         raise PlanError(f"{word} needs a whole number")
+    if len(node.name) > _DIGITS_MAX:
+        raise PlanError(f"the number after {word} is too large")
     return int(node.name)
 
 

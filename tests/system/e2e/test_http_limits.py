@@ -141,7 +141,9 @@ def test_wide_compressed_and_interrupted_bodies(ports, send, server):
 
 
 @pytest.mark.parametrize("server", LIMITS)
-def test_long_headers_are_refused(ports, server):
+def test_long_headers_are_refused(ports, send, server):
+    assert send(server, "GET", "/" + "x" * MIB, None)[0] == 431
+    assert send(server, "GET", "/", None, x="x" * MIB)[0] == 431
     with socket.create_connection(("127.0.0.1", ports[server]), 60) as client, pytest.raises(ConnectionError):
         client.sendall(b"GET / HTTP/1.1\r\nx: " + b"x" * (32 * MIB))
 
@@ -164,6 +166,11 @@ def test_a_visitor_without_a_login_can_send_8_kib(ports, send):
 SCAN = {"queryType": "scan", "dataSource": "orders", "intervals": ["2000/2100"]}
 
 
+def with_values(filters: int, values: int) -> dict:
+    one = {"type": "in", "dimension": "region", "values": ["x"] * values}
+    return SCAN | {"filter": {"type": "or", "fields": [one] * filters}}
+
+
 def with_expression(text: str) -> dict:
     return SCAN | {"virtualColumns": [{"type": "expression", "name": "v", "expression": text}]}
 
@@ -177,6 +184,8 @@ def with_expression(text: str) -> dict:
         ("timeline", "/druid/v2", lambda: with_expression("(" * 100_000), "levels|deep"),
         ("timeline", "/druid/v2", lambda: with_expression("1+" * 5000 + "1"), "levels|deep"),
         ("timeline", "/druid/v2", lambda: with_expression("[" + "1," * 5_000_000), "tokens"),
+        ("timeline", "/druid/v2", lambda: with_values(1_000, 300), "250,000 values"),
+        ("timeline", "/druid/v2/sql", lambda: {"query": "SELECT 1 LIMIT " + "9" * 5000}, "too large"),
         ("console", "/api/check", lambda: {"format": "json", "text": "[" + "[]," * 5_000_000}, ""),
         ("console", "/api/check", lambda: {"format": "yaml", "text": "[" * MIB}, ""),
         ("console", "/api/check", lambda: {"format": "xml", "text": "<a>" * 5_000_000}, ""),

@@ -16,6 +16,7 @@ from starlette.responses import JSONResponse
 from corral.system.host import Machine
 from corral.system.http.bodies import BODY_BYTES_MAX, LimitedRequest
 from corral.system.http.guard import HostPolicy, HttpGuard
+from corral.system.http.long_headers import HEADER_BYTES_MAX, LimitedProtocol
 from corral.system.input_files import read_input
 from corral.system.net.listeners import listen, stop_accepting
 from corral.system.polling import poll_until
@@ -100,7 +101,8 @@ class WebServer:
                 proxy_headers=False,
                 loop="none",
                 # The other parser, which uvicorn prefers if it is installed, has no limit on headers.
-                http="h11",
+                http=LimitedProtocol,
+                h11_max_incomplete_event_size=HEADER_BYTES_MAX,
                 lifespan="off",
                 ws="none",
                 log_config=None,

@@ -52,6 +52,14 @@ def test_the_editor_gives_back_the_bytes(data):
     assert encode_part({"value": text, "value_encoding": encoding}, "value", Schemas(), "t", ()).data == data
 
 
+def test_a_record_that_is_too_deep_for_json_is_edited_as_bytes():
+    value = []
+    for _ in range(5000):
+        value = [value]
+    contents = Contents(b"\xff\x02", decoder=lambda *_: ("Avro, id 1", value))
+    assert contents.editable() == ("hex", "ff 02")
+
+
 def test_compressed_data_stays_compressed():
     zipped = gzip.compress(b"a\r\n", compresslevel=1, mtime=17)
     assert Contents(zipped).editable() == ("gzip", "a\r\n")

@@ -82,11 +82,13 @@ class Contents:
         if decoded is None:
             return _guess(data)
         name, value = decoded
-        self._has_schema = name.partition(",")[0] in ("Avro", "Protobuf", "JSON")
         if name.startswith("JSON"):
             # JSON Schema only describes the text after the schema id, which has the original digits.
-            return name, data[_SCHEMA_ID_BYTES if data[0] == 0 else 0 :].decode(), value
-        return name, to_json(value), value
+            text = data[_SCHEMA_ID_BYTES if data[0] == 0 else 0 :].decode()
+        else:
+            text = to_json(value)
+        self._has_schema = name.partition(",")[0] in ("Avro", "Protobuf", "JSON")
+        return name, text, value
 
     def _has_id_in_header(self) -> bool:
         if self._decoder is None or not any(name.endswith("_schema_id") for name, _ in self._headers):

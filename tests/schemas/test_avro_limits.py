@@ -63,6 +63,12 @@ def test_nulls_that_take_a_byte_have_no_limit():
     assert decoder(array(["null", "int"]))(count(size) + bytes(size) + count(0)) == [None] * size
 
 
+def test_small_empty_records_that_come_with_a_byte_have_no_limit():
+    size = EMPTY_VALUES_MAX
+    decode = decoder(array(record("R", number=record("E", a="null"), flag="boolean")))
+    assert len(decode(count(size) + bytes(size) + count(0))) == size
+
+
 def test_empty_records_that_double_at_each_level_are_refused():
     schema = record("E0")
     for level in range(17):
@@ -76,6 +82,14 @@ def test_a_recursive_type_has_a_limit_on_its_depth():
     with pytest.raises(SchemaError, match="nested deeper than"):
         decode(count(1) * (LEVELS_MAX // 3) + count(0))
     assert decode(count(1) * 2 + count(0)) == {"next": {"next": {"next": None}}}
+
+
+def test_a_deep_branch_beside_the_recursion_counts_once():
+    branch = "int"
+    for level in range(20):
+        branch = ["null", record(f"B{level}", inner=branch)]
+    decode = decoder(record("Node", branch=branch, next=["null", "Node"]))
+    assert decode((count(0) + count(1)) * 1000 + count(0) * 2)["next"]["branch"] is None
 
 
 def test_the_deepest_value_fits_the_stack_of_a_thread():

@@ -20,6 +20,7 @@ EMPTY_VALUES_MAX: Final = 100_000
 """For the values of one record that take no bytes: nulls in arrays, and records that have only such fields."""
 LEVELS_MAX: Final = 4_000
 """Each record, union, array, map and recursive reference is a level, and takes about 1 KiB of the stack's 8 MiB."""
+_FEW_VALUES: Final = 16
 _INNER: Final = {"array": ("items",), "map": ("values",)}
 
 
@@ -28,6 +29,8 @@ class _Shape(NamedTuple):
     """Down to the deepest value, or to a reference that is recursive."""
     empty_values: int
     """Of how many values the type consists if it takes no bytes, otherwise 0."""
+    recursive_levels: int = 0
+    """Down to the deepest reference that is recursive; 0 without one. Only these levels add up."""
 
 
 class _Usage(threading.local):
@@ -57,7 +60,7 @@ class RecordLimits:
     def _visit(self, node: Any) -> tuple[Any, _Shape]:
         if isinstance(node, str):
             if node in self._unfinished:
-                return self._recursive(node), _Shape(1, 0)
+                return self._recursive(node), _Shape(1, 0, 1)
             return node, self._shapes.get(node, _Shape(0, 0))
         kind = "union" if isinstance(node, list) else node["type"]
         is_record = kind in ("record", "error")
@@ -73,6 +76,7 @@ class RecordLimits:
         shape = _Shape(
             max((1 + shape.levels for _, shape in parts), default=0),
             1 + sum(shape.empty_values for _, shape in parts) if is_empty else 0,
+            max((1 + shape.recursive_levels for _, shape in parts if shape.recursive_levels), default=0),
         )
         if is_record or kind == "fixed":
             self._unfinished.discard(node["name"])
@@ -87,8 +91,8 @@ class RecordLimits:
         return checked if kind == "union" else node | dict(zip(_INNER.get(kind, ()), checked, strict=True)), shape
 
     def _counted(self, node: Any, shape: _Shape, *, is_repeated: bool = False) -> Any:
-        # A single empty value, such as the null of a union, comes with at least one byte of what contains it.
-        if shape.empty_values <= (0 if is_repeated else 1):
+        # A few empty values, such as the null of a union, come with at least one byte of what contains it.
+        if shape.empty_values <= (0 if is_repeated else _FEW_VALUES):
             return node
         usage = self._usage
 
@@ -103,12 +107,12 @@ class RecordLimits:
         usage, shapes = self._usage, self._shapes
 
         def enter(_: None) -> None:
-            usage.levels += shapes[name].levels
-            if usage.levels > LEVELS_MAX:
+            if usage.levels + shapes[name].levels > LEVELS_MAX:
                 raise NestingError(LEVELS_MAX)
+            usage.levels += shapes[name].recursive_levels
 
         def leave(fields: dict[str, Any]) -> Any:
-            usage.levels -= shapes[name].levels
+            usage.levels -= shapes[name].recursive_levels
             return fields["value"]
 
         return self._between(enter, name, leave)

@@ -6,7 +6,7 @@ import logging
 import struct
 from typing import TYPE_CHECKING, Final
 
-from corral.client import RequestTooLargeError
+from corral.client import ClientClosedError, RequestTooLargeError
 from corral.kafka.protocol.apis import APIS
 from corral.kafka.protocol.chunks import Chunk, write_in_steps
 from corral.kafka.protocol.errors import ErrorCode
@@ -77,6 +77,9 @@ class Responder:
             response = refuse_undecoded(self.key, self.version, ErrorCode.INVALID_REQUEST, str(error))
         elif isinstance(error, ProtocolError):
             log.warning("closing the connection of %s: %s", host, error)
+        elif isinstance(error, ClientClosedError):
+            # The broker closes its ZooKeeper client last. The sender has lost its connection, and tries another broker.
+            log.debug("dropping a %s request of %s, because the broker has stopped", name, host)
         else:
             log.error("cannot answer a %s request of version %d", name, self.version, exc_info=error)
             response = refuse_undecoded(self.key, self.version, ErrorCode.UNKNOWN_SERVER_ERROR, None)

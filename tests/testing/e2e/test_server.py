@@ -14,7 +14,6 @@ import signal
 import socket
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from pathlib import Path
@@ -25,7 +24,6 @@ from kazoo.client import KazooClient, KazooState
 from kazoo.exceptions import ConnectionLoss, NoNodeError
 from kazoo.security import make_digest_acl
 
-from corral.system.event_loop import new_event_loop
 from corral.testing import Server, ServerError, SessionNotFoundError, StartError, State
 from tests.support.interop.kazoo_clients import ClientFactory, Events, open_session
 from tests.support.paths import REPOSITORY
@@ -151,35 +149,12 @@ def test_address_is_a_string_with_controls(server: Server) -> None:
     assert pickle.loads(pickle.dumps(address)) == address
 
 
-def open_descriptors() -> set[str]:
-    return {each.name for each in Path("/proc/self/fd").iterdir()}
-
-
 @in_either_place
-def test_leaves_nothing_behind(in_process: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    # uvloop's library makes a pipe with the first event loop of a process, and keeps it.
-    new_event_loop().close()
-    gc.collect()
-    threads = threading.enumerate()
-    descriptors = open_descriptors()
-    for ending in (Server.stop, Server.kill, Server.pause, Server.restart, Server.drop_connections):
-        with Server(in_process=in_process) as server, socket.create_connection((server.host, server.port)):
-            open_session(server.address, 60_000)
-            pid = server.pid
-            ending(server)
-            assert (server.pid is None) == (not in_process and server.state in (State.STOPPED, State.KILLED))
-        assert refuses(server.address)
-        assert in_process or (pid is not None and not Path(f"/proc/{pid}").exists())
-    assert list(tmp_path.iterdir()) == []
-    assert set(threading.enumerate()) <= set(threads)
-    # Servers for all tests run in this process, too, and open files for a moment.
-    for _ in range(100):
-        gc.collect()
-        if open_descriptors() <= descriptors:
-            break
-        time.sleep(0.1)
-    assert open_descriptors() <= descriptors
+def test_leaves_nothing_behind(in_process: bool, tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "tests.support.server_leftovers", tmp_path, str(in_process)]
+    ended = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
+    assert ended.returncode == 0, ended.stderr
+    assert "Traceback" not in ended.stderr
 
 
 def test_leaves_the_process_as_it_is() -> None:

@@ -113,6 +113,8 @@ def test_three_nodes(tmp_path, release, name):
     async def scenario() -> None:
         async with Nodes(unpack(release, tmp_path) / name, NODES) as nodes:
             settings = ["min.insync.replicas=2", *map("=".join, LASTING_OFFSETS.items())]
+            # Leaders would move 5 s after the start, and librdkafka does not retry a look-up by time that meets this.
+            settings.append("auto.leader.rebalance.enable=false")
             for node in NODES:
                 nodes.write(node, nodes.voters(*NODES), *settings, roles="broker,controller")
             await nodes.start(*NODES)

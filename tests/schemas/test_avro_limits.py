@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import io
 import json
-import threading
+import subprocess
+import sys
+from decimal import Decimal
 
 import fastavro
 import pytest
@@ -69,6 +71,23 @@ def test_small_empty_records_that_come_with_a_byte_have_no_limit():
     assert len(decode(count(size) + bytes(size) + count(0))) == size
 
 
+def test_the_empty_fields_of_a_record_add_up():
+    fields = {f"e{number}": record(f"E{number}", a="null") for number in range(13)}
+    decode = decoder(array(record("R", flag="boolean", **fields)))
+    size = EMPTY_VALUES_MAX // 10
+    *_, last = decode(count(size) + bytes(size) + count(0))
+    assert last == {"flag": False} | {name: {"a": None} for name in fields}
+    with pytest.raises(SchemaError, match="take no bytes"):
+        decode(count(size + 1) + bytes(size + 1) + count(0))
+
+
+def test_a_decimal_has_a_limit_on_its_scale():
+    decimal = {"type": "bytes", "logicalType": "decimal", "precision": 2**31 - 1}
+    assert decoder(decimal | {"scale": 16_383})(b"\x02\x01") == Decimal("1e-16383")
+    with pytest.raises(SchemaError, match="more than 20,000 digits after the point"):
+        decoder(decimal | {"scale": 2**31 - 1})
+
+
 def test_empty_records_that_double_at_each_level_are_refused():
     schema = record("E0")
     for level in range(17):
@@ -92,12 +111,41 @@ def test_a_deep_branch_beside_the_recursion_counts_once():
     assert decode((count(0) + count(1)) * 1000 + count(0) * 2)["next"]["branch"] is None
 
 
-def test_the_deepest_value_fits_the_stack_of_a_thread():
-    found = []
-    thread = threading.Thread(target=lambda: found.append(decoder(LIST)(count(1) * (LEVELS_MAX // 3 - 1) + count(0))))
-    thread.start()
-    thread.join()
-    assert found
+def test_only_the_path_that_the_data_takes_counts():
+    branch = "Node"
+    for level in range(20):
+        branch = ["null", record(f"B{level}", inner=branch)]
+    decode = decoder(record("Node", branch=branch, next=["null", "Node"]))
+    assert decode((count(0) + count(1)) * 1000 + count(0) * 2)["next"]["branch"] is None
+
+
+def test_the_levels_before_a_second_use_of_a_type_count():
+    late = "Link"
+    for level in range(97):
+        late = record(f"W{level}", inner=late)
+    decode = decoder(record("Node", early=["null", record("Link", to=["null", "Node"])], late=late))
+    # Each turn has the node, 97 records, the link, its union and two references.
+    turns = LEVELS_MAX // 102
+    assert decode((count(0) + count(1)) * (turns - 1) + count(0) * 2)["early"] is None
+    with pytest.raises(SchemaError, match="nested deeper than"):
+        decode((count(0) + count(1)) * (turns + 1) + count(0) * 2)
+
+
+def test_the_deepest_value_fits_the_stack_of_a_command_s_thread():
+    script = f"""
+import concurrent.futures, contextlib
+from corral.cli.main import main
+from corral.schemas.kinds import make_avro
+
+with contextlib.suppress(SystemExit):
+    main()
+decode = make_avro({json.dumps(LIST)!r}).decode
+concurrent.futures.ThreadPoolExecutor().submit(decode, {count(1) * (LEVELS_MAX // 3 - 1) + count(0)!r}, ()).result()
+"""
+    # Threads get this size by default, as they do with an unlimited stack.
+    command = ["sh", "-c", 'ulimit -s 2048 && exec "$@"', "sh", sys.executable, "-c", script, "--version"]
+    ended = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert ended.returncode == 0, ended.stderr
 
 
 def test_a_record_that_contains_itself_is_refused():

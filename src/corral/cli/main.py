@@ -8,6 +8,7 @@ import importlib
 import io
 import os
 import sys
+import threading
 from collections.abc import Mapping
 from types import ModuleType
 from typing import Any, ClassVar, Final, NamedTuple
@@ -208,6 +209,8 @@ def main() -> None:
         # A terminal that cannot show a character shows its number.
         sys.stdout.reconfigure(errors="backslashreplace")
     Subcommands.owns_process = True
+    # The limits on nesting assume Linux's usual stack. With `ulimit -s unlimited`, glibc gives threads only 2 MiB.
+    threading.stack_size(8 << 20)
     try:
         corral(prog_name="corral")
     finally:

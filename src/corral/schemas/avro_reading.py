@@ -15,8 +15,9 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Any, BinaryIO, Final, TypeAlias
 
-from corral.schemas.avro_limits import HOOK, RecordLimits
+from corral.schemas.avro_limits import HOOK, SCALE_MAX, RecordLimits
 from corral.schemas.protobuf_values import View
+from corral.system.documents import LimitError
 
 _EPOCH: Final = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)
 _LOCAL_EPOCH: Final = _EPOCH.replace(tzinfo=None)
@@ -103,6 +104,8 @@ def _converter(schema: Mapping[str, Any], view: View) -> Callable[[Any], Any]:
         return convert if view is View.DISPLAY else lambda number: AvroTime(number, logical, convert)
     if logical == "decimal" and kind in ("bytes", "fixed"):
         scale = schema.get("scale", 0)
+        if scale > SCALE_MAX:
+            raise LimitError(f"a decimal has more than {SCALE_MAX:,} digits after the point")
         return lambda data: Decimal(f"{int.from_bytes(data, signed=True)}e{-scale}")
     return _read_uuid if (kind, logical) == ("string", "uuid") else lambda value: value
 

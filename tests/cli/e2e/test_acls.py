@@ -11,6 +11,7 @@ from click.testing import CliRunner
 from corral.cli.main import corral
 from corral.kafka.security.authorizer import ACL_AUTHORIZER
 from corral.testing import Broker
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture(scope="module")
@@ -72,6 +73,21 @@ def test_add_list_and_remove(run):
 )
 def test_an_acl_that_would_not_apply_is_refused(run, options, status, text):
     assert text in run(f"acl add {options}", status=status)
+
+
+def test_status_says_when_the_user_sees_no_topic():
+    settings = {"authorizer.class.name": ACL_AUTHORIZER, "allow.everyone.if.no.acl.found": "true"}
+    with Broker(properties=settings) as broker:
+
+        def run(command):
+            result = CliRunner().invoke(corral, [*shlex.split(command), "-b", broker.address])
+            assert result.exit_code == 0, result.output
+            return result.output
+
+        run("topic create orders")
+        assert "No topic was checked" not in run("cluster status")
+        run("acl add --allow-principal User:ann --topic '*'")
+        wait_until(lambda: "No topic was checked" in run("cluster status"))
 
 
 def test_scram_users(run):

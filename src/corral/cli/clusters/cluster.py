@@ -324,6 +324,9 @@ def print_report(found: dict[str, Any], *, as_json: bool) -> None:
             f"\nThe replicas on {names} are unproven: Apache's "
             "brokers and older versions of Corral do not notice lost segments or missed tombstones."
         )
+    if found["brokers"] and not found["partitions"]:
+        # Brokers leave out the topics that a user may not describe, and report no error.
+        click.echo("\nNo topic was checked: the cluster has none, or this user lacks DESCRIBE on them.")
     print_quorum(QuorumView.from_json(found.get("quorum")))
     if found.get("quorum_denied"):
         click.echo("\nThe quorum was not checked: that needs DESCRIBE on the cluster.")

@@ -77,7 +77,7 @@ class Responder:
             response = refuse_undecoded(self.key, self.version, ErrorCode.INVALID_REQUEST, str(error))
         elif isinstance(error, ProtocolError):
             log.warning("closing the connection of %s: %s", host, error)
-        elif isinstance(error, ClientClosedError):
+        elif isinstance(error, ClientClosedError) and self.connection.is_closed:
             # The broker closes its ZooKeeper client last. The sender has lost its connection, and tries another broker.
             log.debug("dropping a %s request of %s, because the broker has stopped", name, host)
         else:

@@ -151,10 +151,11 @@ def test_address_is_a_string_with_controls(server: Server) -> None:
 
 @in_either_place
 def test_leaves_nothing_behind(in_process: bool, tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "tests.support.server_leftovers", tmp_path, str(in_process)]
+    command = [sys.executable, "-W", "error", "-m", "tests.support.server_leftovers", tmp_path, str(in_process)]
     ended = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
     assert ended.returncode == 0, ended.stderr
-    assert "Traceback" not in ended.stderr
+    # The collector closes a leaked socket with a warning, which cannot change the exit status.
+    assert not re.search("Traceback|ResourceWarning", ended.stderr), ended.stderr
 
 
 def test_leaves_the_process_as_it_is() -> None:

@@ -131,13 +131,15 @@ def test_the_levels_before_a_second_use_of_a_type_count():
         decode((count(0) + count(1)) * (turns + 1) + count(0) * 2)
 
 
-def test_the_deepest_value_fits_the_stack_of_a_command_s_thread():
+@pytest.mark.parametrize("program", ["corral.cli.main", "corral.console.process"])
+def test_the_deepest_value_fits_the_stack_of_a_thread(program):
     script = f"""
 import concurrent.futures, contextlib
-from corral.cli.main import main
+from {program} import main
 from corral.schemas.kinds import make_avro
 
-with contextlib.suppress(SystemExit):
+# Each ends at once: the command prints its version, and the console has no descriptor.
+with contextlib.suppress(SystemExit, ValueError):
     main()
 decode = make_avro({json.dumps(LIST)!r}).decode
 concurrent.futures.ThreadPoolExecutor().submit(decode, {count(1) * (LEVELS_MAX // 3 - 1) + count(0)!r}, ()).result()

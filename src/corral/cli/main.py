@@ -8,7 +8,6 @@ import importlib
 import io
 import os
 import sys
-import threading
 from collections.abc import Mapping
 from types import ModuleType
 from typing import Any, ClassVar, Final, NamedTuple
@@ -20,6 +19,7 @@ from corral.ops.errors import OpsError, UsageError
 from corral.system import timeouts
 from corral.system.input_files import TooLargeError
 from corral.system.settings.errors import ConfigError
+from corral.system.stack import set_thread_stack_size
 from corral.version import __version__
 
 
@@ -209,8 +209,7 @@ def main() -> None:
         # A terminal that cannot show a character shows its number.
         sys.stdout.reconfigure(errors="backslashreplace")
     Subcommands.owns_process = True
-    # The limits on nesting assume Linux's usual stack. With `ulimit -s unlimited`, glibc gives threads only 2 MiB.
-    threading.stack_size(8 << 20)
+    set_thread_stack_size()
     try:
         corral(prog_name="corral")
     finally:

@@ -22,6 +22,7 @@ from corral.system.paired_child import parent_descriptor
 from corral.system.program import run_on_fast_loop
 from corral.system.settings.console import ConsoleSettings
 from corral.system.settings.errors import ConfigError
+from corral.system.stack import set_thread_stack_size
 
 _POLITENESS: Final = 5
 """The nice value of the console, so that a busy processor serves the coordination service or broker first."""
@@ -74,6 +75,7 @@ def main() -> None:
     # Ctrl+C goes to both processes. The service decides when this one ends.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     os.nice(_POLITENESS)
+    set_thread_stack_size()
     logging.basicConfig(format="%(asctime)s %(levelname)s %(name)s: %(message)s", level=logging.WARNING)
     sys.exit(run_on_fast_loop(_serve(parent_descriptor())))
 

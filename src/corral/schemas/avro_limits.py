@@ -22,7 +22,7 @@ EMPTY_VALUES_MAX: Final = 100_000
 LEVELS_MAX: Final = 4_000
 """Each record, union, array, map and recursive reference is a level, and takes about 1 KiB of the stack's 8 MiB."""
 SCALE_MAX: Final = 20_000
-"""For a decimal, which is written with all its digits after the point. PostgreSQL has up to 16,383."""
+"""For a decimal, which is written with all its digits after the point. PostgreSQL allows a scale of 16,383."""
 _FREE_VALUES: Final = 16
 """So many empty values are not counted if they come with at least one byte, as the null of a union does."""
 _INNER: Final = {"array": ("items",), "map": ("values",)}

@@ -99,6 +99,8 @@ def make_avro(text: str, named: dict[str, Any] | None = None, view: View = View.
         parsed = fastavro.parse_schema(source, named_schemas=types, _ignore_default_error=True)
         read = make_reader(fastavro, parsed, types, view)
         whole = fastavro.parse_schema(inline(parsed, types), _ignore_default_error=True)
+    except LimitError as error:
+        raise SchemaError(f"the Avro schema is above a limit: {error}") from None
     except Exception as error:
         raise SchemaError(f"this is not a schema of Avro: {error}") from None
 

@@ -264,6 +264,11 @@ ours.setblocking(False)
 stream, buffer = NATIVE.Stream(ours.fileno()), memoryview(bytearray(9))
 running = eager_threads()
 threads = running.__enter__()
+# A thread allocates while it starts, and AddressSanitizer of GCC 12 would leave that lock held in the child.
+threads.configure(1, 4)
+assert threads.native.send(stream, [b"x"], None)
+next_result(threads)
+assert theirs.recv(1) == b"x"
 assert threads.native.receive(stream, buffer, 0, 0, 9, True, None)
 if not os.fork():
     assert not threads.native.send(stream, [b"child"], None)

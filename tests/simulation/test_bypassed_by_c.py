@@ -1,6 +1,6 @@
 """A Python function that the C extension bypasses says so. A check that is added there would rarely run.
 
-The same simulation runs with the extension and without it, and the calls of each function are counted.
+The same workload runs with the extension and without it, and the calls of each function are counted.
 """
 
 import ast
@@ -13,32 +13,27 @@ from pathlib import Path
 
 import pytest
 
+import corral
 from corral.system.native import NATIVE
+from tests.support.counted_calls import CALLS_MIN, WORKLOADS
+from tests.support.paths import REPOSITORY
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(NATIVE is None, reason="needs the C extension")]
 
 COMMENTS = ("# Twin in C: ", "# Bypassed by C")
 OF_A_MODULE = "The C extension bypasses"
-CALLS_MIN = 10
-COUNT_CALLS = """
-import cProfile, json, sys
-from corral.cli.main import corral
-profile = cProfile.Profile(builtins=False)
-profile.runcall(corral.main, sys.argv[2:], standalone_mode=False)
-entries = [(each.code, each.callcount) for each in profile.getstats()]
-counts = [(code.co_filename, code.co_firstlineno, code.co_qualname, calls) for code, calls in entries]
-with open(sys.argv[1], "w") as file:
-    json.dump(counts, file)
-"""
+PACKAGE = Path(corral.__file__).parent
 
 
-def count_calls(directory: Path, options: str, native: str) -> dict[tuple[str, int, str], int]:
-    output = directory / f"{native}.json"
-    arguments = f"simulate {options} --seed 7 --minutes 0.15 --no-faults --quiet".split()
-    environment = os.environ | {"CORRAL_NATIVE": native}
-    subprocess.run([sys.executable, "-c", COUNT_CALLS, output, *arguments], env=environment, check=True)
-    counts = json.loads(output.read_text())
-    return {(path, line, name): calls for path, line, name, calls in counts if "/corral/" in path and "<" not in name}
+def count_calls(directory: Path, workload: str, native: str) -> dict[tuple[str, int, str], int]:
+    directory.mkdir()
+    command = [sys.executable, "-m", "tests.support.counted_calls", workload, directory]
+    subprocess.run(command, cwd=REPOSITORY, env=os.environ | {"CORRAL_NATIVE": native}, check=True)
+    return {
+        (path, line, name): calls
+        for path, line, name, calls in json.loads((directory / "calls.json").read_text())
+        if Path(path).is_relative_to(PACKAGE) and "<" not in name
+    }
 
 
 @cache
@@ -52,9 +47,9 @@ def says_so(path: str, first_line: int) -> bool:
     return OF_A_MODULE in docstring or lines[first_line - 2].strip().startswith(COMMENTS)
 
 
-@pytest.mark.parametrize("options", ["--kafka --brokers 3", "--servers 3 --observers 0 --clients 3"])
-def test_each_bypassed_function_says_so(tmp_path, options):
-    without_c, with_c = (count_calls(tmp_path, options, native) for native in "01")
+@pytest.mark.parametrize("workload", WORKLOADS)
+def test_each_bypassed_function_says_so(tmp_path, workload):
+    without_c, with_c = (count_calls(tmp_path / native, workload, native) for native in "01")
     bypassed = [each for each, calls in without_c.items() if calls >= max(CALLS_MIN, 5 * with_c.get(each, 0))]
     assert bypassed
     silent = [f"{path}:{line} {name}" for path, line, name in sorted(bypassed) if not says_so(path, line)]

@@ -54,6 +54,7 @@ def read_rows(connection: Any, statement: str, parsers: tuple[Callable[[bytes], 
         rows.append(tuple(None if value is None else parse(value) for parse, value in values))
 
 
+# Twin in C: read_result_rows in native/mysql/result_rows.c
 @lru_cache(64)
 def _python_reader(parsers: tuple[Callable[[bytes], Any], ...]) -> Callable[[bytes, int, list[Any]], int]:
     """A function that takes the rows from an offset on, as long as they are whole and have no value of 64 KiB.

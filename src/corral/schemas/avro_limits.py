@@ -24,7 +24,7 @@ LEVELS_MAX: Final = 4_000
 SCALE_MAX: Final = 20_000
 """For a decimal, which is written with all its digits after the point. PostgreSQL allows a scale of 16,383."""
 _FREE_VALUES: Final = 16
-"""So many empty values are not counted if they come with at least one byte, as the null of a union does."""
+"""Up to this many empty values are not counted if they come with at least one byte, as the null of a union does."""
 _INNER: Final = {"array": ("items",), "map": ("values",)}
 
 

@@ -20,11 +20,13 @@ _ID_END: Final = 5
 _GUID_END: Final = 17
 
 
+# Bypassed by C
 def header_name(part: str) -> str:
     """The header that names the schema of "key" or "value"."""
     return f"__{part}_schema_id"
 
 
+# Bypassed by C
 def frame_in_headers(part: str, headers: Headers) -> bytes | None:
     """The frame of the last such header."""
     if not headers:

@@ -54,6 +54,7 @@ class Turn:
                 await asyncio.sleep(0)
 
 
+# Bypassed by C
 def slices(items: Iterable[T], size: int) -> Iterator[list[T]]:
     """Lists of ``size`` items; the last one may be shorter."""
     rest = iter(items)

@@ -105,6 +105,7 @@ class Column(NamedTuple):
         return f"TRY_CAST({split_values(name) if self.type in ELEMENTS else name} AS {SQL_TYPES[self.type]})"
 
 
+# Bypassed by C
 def widest_type(types: Collection[ColumnType]) -> ColumnType:
     """The narrowest type of an auto column that holds the values of all these types."""
     if ColumnType.JSON in types:
@@ -157,6 +158,7 @@ def moment(column: str) -> str:
     return f"{column}.{TIME}"
 
 
+# Bypassed by C
 def stored_types(columns: Iterable[Column]) -> dict[str, str]:
     """The name and the type in DuckDB of each column in the files."""
     types = {}
@@ -172,6 +174,7 @@ def quote(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
+# Bypassed by C
 def text(value: str) -> str:
     """A text as SQL writes it."""
     return "'" + value.replace("'", "''") + "'"

@@ -76,6 +76,7 @@ class OpenFile:
             raise DiskError("open the file", error, path) from error
         _descriptors.add(self.descriptor)
 
+    # Bypassed by C
     def read(self, position: int, size: int) -> bytes:
         """Bytes of the file. Raises StorageError if it ends earlier."""
         data = cold_reads.pread(self.descriptor, size, position, self.path, self)
@@ -88,6 +89,7 @@ class OpenFile:
             _descriptors.discard(self.descriptor)
             self._filesystem.close(self.descriptor)
 
+    # Bypassed by C
     def checksum(self, start: int, end: int) -> int:
         """The CRC-32C of a range, which is read in pieces."""
         crc = 0

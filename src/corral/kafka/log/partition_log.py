@@ -183,6 +183,7 @@ class PartitionLog:
         self._context.has_flush_ms |= config.flush_ms < LONG_MAX
         self._roll_age_ms: Shared[int] = draw_roll_age(self._config, self._context.random)
 
+    # Bypassed by C
     @property
     def rules(self) -> BatchRules:
         """What the topic demands of a batch."""
@@ -193,6 +194,7 @@ class PartitionLog:
         """What the log shares with the others of its broker."""
         return self._context
 
+    # Bypassed by C
     @property
     def is_disk_full(self) -> bool:
         """Whether only coordinators may append for now."""
@@ -224,6 +226,7 @@ class PartitionLog:
         """The segments, for the work in the background: retention and compaction."""
         return tuple(self._segments)
 
+    # Bypassed by C
     @property
     def active_segment(self) -> Segment:
         """The segment to which batches are appended."""
@@ -255,6 +258,7 @@ class PartitionLog:
         self.high_watermark = offset
         self._producers.replicated_to(offset)
 
+    # Bypassed by C
     def has_open_transaction(self, producer_id: int, epoch: int) -> bool:
         """Whether a producer has written records here, with this epoch, in a transaction that has not ended.
 
@@ -309,6 +313,7 @@ class PartitionLog:
         except (StorageError, OSError) as error:
             raise self.disk_failed(error) from error
 
+    # Bypassed by C
     def flush_if_due(self) -> None:
         """Sync the log, in a thread if there is one, when an acknowledgement waits for it. Raises StorageError."""
         if self.acknowledged_end == self.end_offset:
@@ -336,6 +341,7 @@ class PartitionLog:
         if self.end_offset > end_offset:
             self.flush_if_due()
 
+    # Bypassed by C
     def note_batch(self, header: BatchHeader, first: int, last: int, marker: Marker | None) -> None:
         """Note what a new batch in the active segment changes."""
         self._has_changed = True
@@ -351,6 +357,7 @@ class PartitionLog:
         elif header.producer_id >= 0 and not header.is_control:
             self._producers.written(header, first, last)
 
+    # Bypassed by C
     def must_roll(self, size: int, timestamp: int, last_offset: int, now_ms: int) -> bool:
         """Whether a batch needs a new segment."""
         return is_roll_due(self._segments.active, self._config, self._roll_age_ms, size, timestamp, last_offset, now_ms)
@@ -396,6 +403,7 @@ class PartitionLog:
 
     # Syncing
 
+    # Bypassed by C
     @property
     def acknowledged_end(self) -> int:
         """Producers may be told that everything below this offset is written: ``flush.messages`` allows it."""

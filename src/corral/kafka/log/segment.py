@@ -258,6 +258,7 @@ class Segment:
 
     # Writing
 
+    # Bypassed by C
     def append(self, batch: Data, last_offset: int, max_timestamp: int, index_interval: int) -> None:
         """Write a batch at the end."""
         self._write(batch, self.size)
@@ -284,6 +285,7 @@ class Segment:
         if batches:
             self._write(batches, self.size - len(batches))
 
+    # Bypassed by C
     def _write(self, data: Data, position: int) -> None:
         size = len(data)
         descriptor = self.file().descriptor
@@ -433,6 +435,7 @@ class Segment:
         if header.max_timestamp > self.largest_timestamp.timestamp:
             self._largest = LargestTimestamp(header.max_timestamp, header.last_offset)
 
+    # Bypassed by C
     @property
     def first_timestamp(self) -> int | None:
         """The largest timestamp of the first batch; None for an empty segment."""
@@ -504,6 +507,7 @@ class Segment:
         self.was_read(first_offset, position)
         return position, first_offset
 
+    # Bypassed by C
     def read(self, position: int, size: int) -> bytes:
         """Bytes of the log file."""
         return self.file().read(position, size)

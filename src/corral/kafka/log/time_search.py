@@ -103,6 +103,7 @@ def find_record_since(
     return None
 
 
+# Twin in C: find_since in native/records/records.c
 def _find_in_batch(
     batch: bytes, header: BatchHeader, timestamp: int, start_offset: int, budget: Budget
 ) -> tuple[int, int] | None:

@@ -45,6 +45,7 @@ def check_response_size(size: int) -> None:
         )
 
 
+# Bypassed by C
 def write_in_steps(first: Chunk) -> Steps[bytearray]:
     """The bytes of a chunk with all its gaps filled. Raises LimitError."""
     out = bytearray()

@@ -17,6 +17,8 @@
           61        records, compressed as a whole
 
 The leader can assign offsets without another checksum, because the first 21 bytes are not part of it.
+
+The C extension bypasses much of this module for ordinary batches.
 """
 
 from __future__ import annotations

@@ -42,6 +42,7 @@ class Budget:
         if left_ns == TURN_NS and self._on_first_use is not None:
             self._on_first_use()
 
+    # Bypassed by C
     def refill(self) -> None:
         """Begin a new turn."""
         self.left_ns = TURN_NS

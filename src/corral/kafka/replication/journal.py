@@ -118,6 +118,7 @@ class TopicJournal:
         """See :class:`Journal`."""
         self._write(self._replicas.find(self._topic, partition), bytearray(batch), self._clock.wall_ms(), done)
 
+    # Bypassed by C
     def _write(
         self, replica: Partition | None, batch: bytearray, now_ms: int, done: Callable[[ErrorCode], None]
     ) -> None:

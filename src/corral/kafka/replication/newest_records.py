@@ -1,6 +1,8 @@
 """Compacts a journal in memory while it is loaded, so that a coordinator decodes only one record of each key.
 
 The active segment is never compacted on disk, and mostly consists of commits that later ones have replaced.
+
+The C extension bypasses much of this module for uncompressed batches.
 """
 
 from __future__ import annotations

@@ -145,6 +145,7 @@ class Partition:
     def __repr__(self) -> str:
         return f"<Partition {self.topic}-{self.index}>"
 
+    # Bypassed by C
     @property
     def high_watermark(self) -> int:
         """The next offset after the last record that every in-sync replica has."""
@@ -152,6 +153,7 @@ class Partition:
 
     # Leadership
 
+    # Bypassed by C
     @property
     def is_leader(self) -> bool:
         return self.leader == self._broker_id
@@ -246,6 +248,7 @@ class Partition:
         """Why this replica does not serve a client that expects a leader of some epoch; NONE if it does."""
         return self.reader_error(expected_epoch, only_leader=True)
 
+    # Bypassed by C
     def reader_error(self, expected_epoch: int, *, only_leader: bool) -> ErrorCode:
         """Why a client cannot read from this replica, which may be a follower unless ``only_leader``."""
         if expected_epoch != NO_EPOCH and expected_epoch != self.leader_epoch:
@@ -255,6 +258,7 @@ class Partition:
 
     # Writing
 
+    # Bypassed by C
     @property
     def has_enough_replicas(self) -> bool:
         """Whether writes with all acknowledgements are accepted."""
@@ -275,6 +279,7 @@ class Partition:
         """Replicas that a reassignment adds are not missing."""
         return len(self.isr) < len(self.replicas) - self._coming
 
+    # Bypassed by C
     def append(
         self,
         batch: Data,
@@ -510,6 +515,7 @@ class Partition:
 
     # Reading
 
+    # Bypassed by C
     @property
     def last_stable_offset(self) -> int:
         """The offset before which no transaction is open."""
@@ -520,6 +526,7 @@ class Partition:
         """The offset up to which consumers of an isolation level may read."""
         return self.last_stable_offset if isolation_level == READ_COMMITTED else self.high_watermark
 
+    # Bypassed by C
     @property
     def start_offset(self) -> int:
         """The first offset that consumers can read."""
@@ -527,6 +534,7 @@ class Partition:
             return self.remote_log.start_offset
         return max(self.log.start_offset, self.log.lost_head_end) if self.gives_up_head else self.log.start_offset
 
+    # Bypassed by C
     def read(self, offset: int, max_bytes: int, upper_offset: int, *, at_least_one: bool) -> Slice:
         """See :meth:`PartitionLog.read`. AWAITED: the records are old, and :meth:`watch` tells when to ask again."""
         log = self.log
@@ -553,6 +561,7 @@ class Partition:
         """Call the watcher at every change until :meth:`unwatch`. A follower waits for the end of the log."""
         (self._end_watchers if is_follower else self._watchers)[watcher] = None
 
+    # Bypassed by C
     def unwatch(self, watcher: Watcher) -> None:
         self._watchers.pop(watcher, None)
         self._end_watchers.pop(watcher, None)
@@ -571,6 +580,7 @@ class Partition:
         _notify(self._start_watchers)
 
 
+# Bypassed by C
 def _notify(watchers: Iterable[Watcher]) -> None:
     for watcher in tuple(watchers):
         watcher.partition_changed()

@@ -73,6 +73,7 @@ class BatchDecoder(Decoder):
         return batch if batch.transactions else None, at
 
     # A hot loop over bytes: it is not split, because that would add calls for each event.
+    # Twin in C: read_binlog_batch in native/mysql/binlog_batches.c
     def _read(self, data: bytes, at: int, end: int, batch: Batch, *, by_gtids: bool) -> Iterator[int]:  # noqa: C901
         """Add transactions with consecutive GTIDs, and yield the offset after each."""
         unpack, new_tuple, file, transactions = _PACKET.unpack_from, tuple.__new__, self._file, batch.transactions

@@ -2,6 +2,8 @@
 
 A function is generated for each table, because Python spends most of the time on deciding what to do for each column.
 ``native/mysql/binlog_rows.c`` gives the same rows from a list of steps.
+
+The C extension bypasses the generated functions, except for damaged rows and partial updates of JSON.
 """
 
 from __future__ import annotations

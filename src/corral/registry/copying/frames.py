@@ -56,6 +56,7 @@ def mentions_in_record(key: bytes | None, value: bytes | None, headers: Headers)
             yield (letter if in_header is None else letter.upper()) + frame[: _FRAME_BYTES[frame[0]]], data or b""
 
 
+# Twin in C: schema_mentions in native/records/records.c
 def read_mentions(batch: bytes | bytearray) -> Iterator[tuple[bytes, bytes]]:
     """As :func:`mentions_in_record`, for all records of a batch. Raises ProtocolError."""
     for record in read_records(bytes(batch)):

@@ -106,6 +106,7 @@ def before_open(path: Path | str) -> None:
         attempt.miss(path, partial(os.stat, path))
 
 
+# Bypassed by C
 def pread(descriptor: int, size: int, position: int, path: Path | str, owner: object = None) -> bytes:
     """``os.pread``, which raises NotCachedError in an attempt.
 

@@ -39,6 +39,7 @@ class Summary:
         self.maximum: Shared[int] = 0
         self.minimum: Shared[int | None] = None
 
+    # Bypassed by C
     def add(self, value: int, count: int = 1) -> None:
         """Note ``count`` times the same value."""
         self.count += count

@@ -31,6 +31,7 @@ def plain(value: Value) -> Value:
     return value
 
 
+# Bypassed by C
 def as_string(value: Value) -> str:
     """SQL for a VARCHAR."""
     if value.type is ValueType.STRING:
@@ -42,6 +43,7 @@ def as_string(value: Value) -> str:
     return f"CAST({plain(value).sql} AS VARCHAR)"
 
 
+# Bypassed by C
 def as_double(value: Value) -> str:
     """SQL for a DOUBLE. Text that is not a number becomes null."""
     if value.type is ValueType.DOUBLE:
@@ -53,6 +55,7 @@ def as_double(value: Value) -> str:
     return f"TRY_CAST({as_string(value)} AS DOUBLE)"
 
 
+# Bypassed by C
 def as_long(value: Value) -> str:
     """SQL for a BIGINT. Fractions are cut off, and what is not a finite number becomes null.
 

@@ -1,4 +1,7 @@
-"""The messages of one batch as a table of DuckDB."""
+"""The messages of one batch as a table of DuckDB.
+
+The C extension bypasses much of this module for the records that ``known_fields`` takes.
+"""
 
 from __future__ import annotations
 

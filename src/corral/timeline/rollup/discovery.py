@@ -1,4 +1,7 @@
-"""Finds dimensions in records, and the narrowest type that holds their values."""
+"""Finds dimensions in records, and the narrowest type that holds their values.
+
+The C extension bypasses much of this module for the records that ``known_fields`` takes.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,8 @@
 
 DuckDB gives a column one type, but a field can be a number in one record and text in the next. So the table has the
 text and the kind of each value, and an expression is translated once for each combination of kinds that occurs.
+
+The C extension bypasses much of this module for the records that ``known_fields`` takes.
 """
 
 from __future__ import annotations

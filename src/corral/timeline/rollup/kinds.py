@@ -43,11 +43,13 @@ _INTEGER: Final = f"[-{_MINUS}]?(0|[1-9][0-9]*)"
 _NUMBER: Final = rf"{_INTEGER}(\.[0-9]+)?([eE][+-]?[0-9]+)?"
 
 
+# Bypassed by C
 def with_ascii_sign(text: str) -> str:
     """SQL for the text of a number as a cast needs it."""
     return f"CASE WHEN starts_with({text}, '{_MINUS}') THEN replace({text}, '{_MINUS}', '-') ELSE {text} END"
 
 
+# Bypassed by C
 def kind_of(text: str, json_type: str, *, has_numbers_as_text: bool) -> str:
     """SQL for the kind of a value, from its text and the result of DuckDB's ``json_type``."""
     fits = f"TRY_CAST({with_ascii_sign(text)} AS BIGINT) IS NOT NULL"

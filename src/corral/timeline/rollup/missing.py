@@ -23,6 +23,7 @@ _SAMPLE: Final = 50
 _DEPTH_MAX: Final = 6
 
 
+# Bypassed by C
 def update_report(
     report: FieldReport, names: Sequence[str], table: FieldTable, connection: duckdb.DuckDBPyConnection
 ) -> FieldReport:

@@ -1,4 +1,7 @@
-"""SQL that makes typed records of the table ``fields``: time, dimensions, and what measures need."""
+"""SQL that makes typed records of the table ``fields``: time, dimensions, and what measures need.
+
+The C extension bypasses much of this module for the records that ``known_fields`` takes.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Rolls up batches of messages."""
+"""Rolls up batches of messages.
+
+The C extension bypasses much of this module for the records that ``known_fields`` takes.
+"""
 
 from __future__ import annotations
 

@@ -89,6 +89,7 @@ def _read_any_form(text: str, format_: str, zone: str | None) -> str:
     return f"CASE WHEN {_is_number(text)} THEN {of_number} ELSE {written} END"
 
 
+# Bypassed by C
 def explain_unreadable(text: str, format_: str) -> str:
     """SQL for the reason why :func:`read_time` gives null; it follows the text in a message."""
     unreadable = "' is not a time that can be read'"
@@ -110,6 +111,7 @@ def _if_complete(text: str, time: str) -> str:
     return f"CASE WHEN regexp_matches({text}, '[0-9]') THEN list_filter([{time}], lambda parsed: {has_year})[1] END"
 
 
+# Bypassed by C
 def _is_number(text: str) -> str:
     return f"(substr({text}, 5, 1) <> '-' AND TRY_CAST({text} AS DOUBLE) IS NOT NULL)"
 

@@ -178,10 +178,12 @@ class Specification:
     given: Mapping[str, Any] = field(default_factory=dict)
     """As it was written, without passwords."""
 
+    # Bypassed by C
     def columns(self) -> tuple[Column, ...]:
         """The columns of the datasource, except for dimensions that are not known yet."""
         return (Column(TIME, ColumnType.TIME), *self.dimensions, *(measure.column for measure in self.measures))
 
+    # Bypassed by C
     @property
     def keeps_records(self) -> bool:
         """Whether a row has the values of its record as they are. Druid's specification follows Druid instead."""

@@ -338,6 +338,7 @@ class AccessControl:
             indexed.latest = keys, bits
         return indexed.latest[1]
 
+    # Bypassed by C
     def check(self, acl: Sequence[Acl], wanted: int, identities: Sequence[Identity]) -> None:
         """Raise NoAuthError unless permitted."""
         if not self.permits(acl, wanted, identities):

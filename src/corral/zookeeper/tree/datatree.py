@@ -243,6 +243,7 @@ class DataTree:
         if self.keeps_digest:
             self._change_digest(self._digest_of(path))
 
+    # Bypassed by C
     def index_owner(self, path: bytes, owner: int) -> int:
         """Register a znode by the kind that its stored owner gives; returns the owner that clients see."""
         kind = self.owner_rules.kind(owner)
@@ -600,6 +601,7 @@ class DataTree:
 
     # Digest
 
+    # Bypassed by C
     def _digest_of(self, path: bytes) -> int:
         """A znode's contribution to the digest."""
         if path == b"/":
@@ -621,6 +623,7 @@ class DataTree:
         """Compute the digest of all znodes again, as after loading."""
         self.digest = sum(self._digest_of(path) for path, _ in self.walk()) & DIGEST_MASK
 
+    # Bypassed by C
     def _change_digest(self, difference: int) -> None:
         self.digest = self.digest + difference & DIGEST_MASK
 

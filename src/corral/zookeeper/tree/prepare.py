@@ -283,6 +283,7 @@ class Preparer:
         if session_id not in self.tree.sessions:
             self.closing.discard(session_id)
 
+    # Bypassed by C
     def check_session(self, session_id: int, *, for_ephemeral: bool = False) -> None:
         """SessionExpired unless the session lives; a local one can own nothing: EphemeralOnLocalSessionError."""
         if session_id not in self.closing:

@@ -1,4 +1,7 @@
-"""A leader's append: checks a batch against the state of its producer, assigns its offsets and writes it."""
+"""A leader's append: checks a batch against the state of its producer, assigns its offsets and writes it.
+
+The C extension bypasses much of this module for ordinary batches.
+"""
 
 from __future__ import annotations
 

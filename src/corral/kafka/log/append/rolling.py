@@ -13,6 +13,7 @@ if TYPE_CHECKING:
 _MAX_RELATIVE_OFFSET: Final = 2**31 - 1
 
 
+# Bypassed by C
 def is_roll_due(
     segment: Segment, config: LogConfig, age_max_ms: int, size: int, timestamp: int, last_offset: int, now_ms: int
 ) -> bool:

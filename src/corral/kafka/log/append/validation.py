@@ -5,6 +5,8 @@ faults gets Kafka's error code. The stored header has the largest timestamp of t
 there: retention, compaction and look-ups by time rely on it.
 
 Nothing here changes a log or the producer's bytes, so it can run in a thread.
+
+The C extension bypasses much of this module for ordinary batches.
 """
 
 from __future__ import annotations

@@ -347,6 +347,7 @@ class Compaction:
             return _with_timestamp(header, batch, max(each.timestamp_delta for each in kept))
         return self._rebuild(header, batch, kept, sets_horizon=has_tombstone and horizon is None)
 
+    # Bypassed by C
     def _is_kept(self, base_offset: int, record: RawRecord, *, is_due: bool) -> bool:
         offset = base_offset + record.offset_delta
         if offset >= self.end_offset:

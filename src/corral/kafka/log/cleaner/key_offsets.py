@@ -1,4 +1,7 @@
-"""The last offset of each key, which decides what compaction keeps."""
+"""The last offset of each key, which decides what compaction keeps.
+
+The C extension bypasses ``KeyOffsets`` with a class of the same name.
+"""
 
 from __future__ import annotations
 

@@ -110,6 +110,7 @@ class Producers:
     def __iter__(self) -> Iterator[tuple[int, Producer]]:
         return iter(self._by_id.items())
 
+    # Bypassed by C
     def get(self, producer_id: int) -> Producer | None:
         return self._by_id.get(producer_id)
 
@@ -118,6 +119,7 @@ class Producers:
         """The first offset of each open transaction, by producer id."""
         return self._open
 
+    # Bypassed by C
     @property
     def first_unstable_offset(self) -> int | None:
         """The first offset of a transaction that is open, or whose end is not replicated yet."""
@@ -167,6 +169,7 @@ class Producers:
             )
         return None
 
+    # Bypassed by C
     def check_epoch(self, header: BatchHeader) -> None:
         """Raises AppendError if the producer of a batch is fenced."""
         producer = self._by_id.get(header.producer_id)
@@ -275,6 +278,7 @@ class Producers:
             self.has_expired = True
 
 
+# Bypassed by C
 def read_marker(batch: bytes | memoryview) -> Marker | None:
     """The end of a transaction in a control batch; None for control records of other kinds.
 

@@ -133,6 +133,7 @@ def replay_batches(segment: Segment, producers: Producers, offset: int) -> Itera
         yield entries
 
 
+# Twin in C: replay_producers in native/broker/producer_replay.c
 def _replay_in_python(segment: Segment, producers: Producers, start: int) -> tuple[int, bytes]:
     """Replay some batches. Returns the position after them, and their entries of the transaction index."""
     entries = bytearray()

@@ -37,6 +37,7 @@ _TURN_BATCHES: Final = 64
 """After this many batches the thread offers the GIL to the event loop."""
 
 
+# Twin in C: skip_right_timestamps in native/records/recovery.c
 def check_next(file: OpenFile, checked: CheckedTimes, size: int) -> CheckedTimes:
     """Read the next few megabytes of a segment of ``size`` bytes. It may run in a thread. Raises DiskError, OSError.
 

@@ -194,6 +194,7 @@ def _has_time_index(segment: Segment) -> bool:
         return False
 
 
+# Twin in C: index_batches in native/records/recovery.c
 def find_intact_end(segment: Segment, position: int, limit: int) -> tuple[int, int]:
     """The position and the offset after the batches that have right checksums and ascending offsets below a limit."""
     file, base = segment.file(), segment.base_offset

@@ -110,6 +110,7 @@ def load(
     return loaded
 
 
+# Bypassed by C
 def _ignore(size: int) -> None:
     """The caller does not want to know."""
 
@@ -564,6 +565,7 @@ def _batch_from(segments: list[Segment], segment: Segment, position: int) -> Bat
     return next((header for later in segments[segments.index(segment) + 1 :] for _, header in later.headers()), None)
 
 
+# Twin in C: skip_leader_epoch in native/records/recovery.c
 def _next_epoch(segment: Segment, position: int, epoch: int) -> tuple[int, BatchHeader] | None:
     """The first batch from a position on with a newer leader epoch."""
     if NATIVE is not None and position < segment.size:

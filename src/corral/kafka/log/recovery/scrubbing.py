@@ -91,6 +91,7 @@ def _first_intact(file: OpenFile, extent: Extent) -> BatchHeader | None:
     return next((header for _, header in _intact(file, extent)), None)
 
 
+# Bypassed by C
 def _intact(file: OpenFile, extent: Extent) -> Iterator[tuple[int, BatchHeader]]:
     """The batches up to the first damaged one, with their positions."""
     offset = extent.offset

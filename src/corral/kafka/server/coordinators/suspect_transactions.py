@@ -111,12 +111,14 @@ class SuspectTransactions:
                 return True
         return False
 
+    # Bypassed by C
     def has_older(self, key: PartitionKey, producer: tuple[int, int]) -> bool:
         """Whether a partition has an open transaction from an earlier epoch of a producer."""
         partition = self._replicas.find(*key)
         known = None if partition is None else partition.log.producers.get(producer[0])
         return known is not None and known.transaction_start is not None and known.epoch < producer[1]
 
+    # Bypassed by C
     def holds_records(self, key: PartitionKey, producer: tuple[int, int]) -> bool:
         """Whether records have to wait although the coordinator has admitted them.
 

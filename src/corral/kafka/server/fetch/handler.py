@@ -128,6 +128,7 @@ class Fetch:
         """The C extension has read only the first of the partitions that are due."""
         self._read_rest(self._send_or_wait, is_cold=is_cold)
 
+    # Bypassed by C
     def _is_paced(self) -> bool:
         session = self._session
         return not session.session_id and not session.is_follower and len(session.positions) >= PARTITIONS_PER_MS
@@ -196,11 +197,13 @@ class Fetch:
         else:
             self._finish()
 
+    # Bypassed by C
     def _read_woken(self, woken: dict[Position, None]) -> bool:
         if self._first_results is None:
             return self._begin().read(woken)
         return self._begin().read([position for position, _ in self._first_results if position in woken])
 
+    # Bypassed by C
     def _add_unchanged(self, woken: dict[Position, None]) -> bool:
         """Complete the results. A request that names all its partitions gets them in its own order, as from Kafka."""
         reader, due = self._reader, self._session.due
@@ -211,6 +214,7 @@ class Fetch:
             return self._begin().read(due)
         return len(due) <= len(reader.results) or reader.read([each for each in due if each not in woken])
 
+    # Bypassed by C
     def _wait_for_more(self) -> None:  # Used by C
         """What has changed is not enough for a response."""
         self._first_results = None
@@ -264,12 +268,14 @@ class Fetch:
         self._stop()
         self._release()
 
+    # Bypassed by C
     def _release(self) -> None:
         """Break the reference cycles. They would keep positions and open files until garbage is collected."""
         self._answer.on_lost = None
         if not self._session.session_id:
             self._session.discard()
 
+    # Bypassed by C
     def _stop(self) -> None:
         """Wait for nothing any more."""
         if self._session.request is not self:
@@ -283,6 +289,7 @@ class Fetch:
         if not self._session.session_id:
             self._session.close()
 
+    # Bypassed by C
     def _send(self) -> None:  # Used by C
         session = self._session
         session.woken.clear()
@@ -304,6 +311,7 @@ class Fetch:
         else:
             self._answer.send(response, throttle_ms)
 
+    # Bypassed by C
     def _charge_quotas(self) -> int:
         """Count the records, or withhold them from a consumer that is over its quota. Returns the throttle time."""
         context, reader, connection = self._context, self._reader, self._answer.connection
@@ -320,12 +328,14 @@ class Fetch:
             reader.withhold_records()
         return throttle_ms
 
+    # Bypassed by C
     def _begin(self) -> FetchReader:
         self._reader: Shared[FetchReader] = FetchReader(
             self._context, self._answer.connection, self._request, self._version
         )
         return self._reader
 
+    # Bypassed by C
     def _has_enough(self) -> bool:
         reader = self._reader
         return reader.is_complete or reader.size >= reader.needed or not self._session.positions

@@ -1,4 +1,7 @@
-"""Reads the partitions of one Fetch request, within the limits of its response."""
+"""Reads the partitions of one Fetch request, within the limits of its response.
+
+The C extension bypasses much of this module for ordinary requests.
+"""
 
 from __future__ import annotations
 

@@ -92,6 +92,7 @@ class Position:
         if self.partition is not None:
             self.partition.watch(self, is_follower=self.session.is_follower)
 
+    # Bypassed by C
     def unwatch(self) -> None:
         """Do not care for the partition any more."""
         if self.partition is not None:
@@ -116,6 +117,7 @@ class FetchSession:
         "woken",
     )
 
+    # Bypassed by C
     def __init__(self, session_id: int, request: FetchData, now_ms: int) -> None:
         partitions = request.partitions
         self.session_id: Shared[int] = session_id
@@ -296,6 +298,7 @@ class FetchSessions:
                 session.close()
                 session.discard()
 
+    # Bypassed by C
     def _begin(self, request: FetchData, *, may_stay: bool) -> FetchSession:
         now_ms = self._clock.monotonic_ms()
         session_id = NO_SESSION

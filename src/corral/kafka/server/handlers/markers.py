@@ -96,6 +96,7 @@ class MarkerHandlers:
         self.transaction_admission.transaction_ended(appended, marker.producer_id)
         count_down()
 
+    # Bypassed by C
     def _append(
         self,
         marker: WritableTxnMarker,

@@ -79,6 +79,7 @@ class Traffic:
         self._marks: dict[Partition, _Mark] = {}
         replicas.on_leadership.append(self._settle)
 
+    # Bypassed by C
     def fetched(self, results: list[tuple[Position, FetchedPartition]], *, is_follower: bool) -> None:
         """A Fetch request was answered with these results."""
         if _native is not None:

@@ -1,4 +1,7 @@
-"""Holds a Produce response back until its batches are as safe as ``acks`` demands."""
+"""Holds a Produce response back until its batches are as safe as ``acks`` demands.
+
+The C extension bypasses much of this module for ordinary requests.
+"""
 
 from __future__ import annotations
 

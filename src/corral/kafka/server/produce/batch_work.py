@@ -29,6 +29,7 @@ class BatchWork:
         self._tasks: set[asyncio.Task[None]] = set()
         self._is_closed = False
 
+    # Bypassed by C
     def _refill_soon(self) -> None:
         asyncio.get_running_loop().call_soon(self.budget.refill)
 

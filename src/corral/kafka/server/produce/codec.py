@@ -63,6 +63,7 @@ class PartitionResult(NamedTuple):
     record_errors: tuple[RecordError, ...] = ()
 
 
+# Bypassed by C
 def read_request(data: memoryview, position: int, version: int) -> ProduceData:
     """Read the body of a request. Raises ProtocolError."""
     reader = Reader(data, position, ELEMENTS_MAX)
@@ -90,6 +91,7 @@ def _read_plain(reader: Reader, version: int) -> ProduceData:
     return ProduceData(transactional_id, acks, timeout_ms, partitions)
 
 
+# Bypassed by C
 def _read_flexible(reader: Reader, version: int) -> ProduceData:
     data = reader.data
     transactional_id = reader.read_compact_string()
@@ -115,6 +117,7 @@ def _read_flexible(reader: Reader, version: int) -> ProduceData:
     return ProduceData(transactional_id, acks, timeout_ms, partitions)
 
 
+# Bypassed by C
 def write_response(out: bytearray, results: list[PartitionResult], throttle_ms: int, version: int) -> list[int]:
     """Append the body of a response. Results of one topic follow each other. Returns the position of each."""
     topics: list[list[PartitionResult]] = []
@@ -144,6 +147,7 @@ def write_response(out: bytearray, results: list[PartitionResult], throttle_ms: 
     return positions
 
 
+# Bypassed by C
 def _write_flexible(out: bytearray, topics: list[list[PartitionResult]], throttle_ms: int, version: int) -> list[int]:
     positions = []
     primitives.write_varint(out, len(topics) + 1)
@@ -172,6 +176,7 @@ def _write_flexible(out: bytearray, topics: list[list[PartitionResult]], throttl
     return positions
 
 
+# Bypassed by C
 def encode_result(result: PartitionResult, version: int) -> bytes:
     """The fields of a result that have a fixed size."""
     numbers = result.partition, result.error_code, result.first_offset

@@ -104,6 +104,7 @@ class Produce:
         "_waits",
     )
 
+    # Bypassed by C
     def __init__(
         self,
         context: ProduceContext,
@@ -146,6 +147,7 @@ class Produce:
             data = self._request.partitions[len(self._results)]
             self._results.append(PartitionResult(data.topic, data.topic_id, data.partition, 0, *numbers))
 
+    # Bypassed by C
     def advance(self) -> None:
         """Append the remaining batches. A transaction is verified after each pause, because it may have ended."""
         context, request = self._context, self._request
@@ -197,6 +199,7 @@ class Produce:
             self._data = memoryview(bytearray(self._data))
             self._request = produce_codec.read_request(self._data, self._position, self._version)
 
+    # Bypassed by C
     def _write(self, refused: Refused) -> None:
         """Append the remaining batches, apart from those that the transaction coordinator has ``refused``."""
         context, results, partitions = self._context, self._results, self._request.partitions
@@ -341,6 +344,7 @@ class Produce:
             data.topic, data.topic_id, data.partition, 0, first, append_time_ms, partition_log.start_offset
         )
 
+    # Bypassed by C
     def _finish(self) -> None:
         """Respond, as soon as the batches are as safe as the producer asks."""
         context, answer, request, results = self._context, self._answer, self._request, self._results

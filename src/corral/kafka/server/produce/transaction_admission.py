@@ -63,6 +63,7 @@ Refused = Mapping[PartitionKey, ErrorCode]
 """The partitions that must not take records, each with the coordinator's error."""
 
 
+# Bypassed by C
 def transaction_version(produce_version: int, *, is_transactional: bool) -> int:
     """The version of the transaction protocol that a Produce request follows (KIP-890)."""
     return SECOND_PROTOCOL if is_transactional and produce_version >= ADDS_PARTITIONS else 0
@@ -125,6 +126,7 @@ class TransactionAdmission:
         )
         return codes == [0]
 
+    # Bypassed by C
     def admit(
         self,
         transactional_id: str,
@@ -163,6 +165,7 @@ class TransactionAdmission:
         else:
             self._ask(transactional_id, producer, unknown, answered, adds=False)
 
+    # Bypassed by C
     def admit_batches(self, request: ProduceData, version: int, done: Callable[[Refused], None]) -> None:
         """Call ``done`` with the partitions that must not take their batch, each with the error for the producer."""
         producers: set[Producer] = set()
@@ -198,6 +201,7 @@ class TransactionAdmission:
                 adds=version >= ADDS_PARTITIONS,
             )
 
+    # Bypassed by C
     def _has_open_transaction(self, partition: PartitionKey, producer: Producer) -> bool:
         replica = self._replicas.find(*partition)
         return replica is not None and replica.log.has_open_transaction(*producer)
@@ -225,6 +229,7 @@ class TransactionAdmission:
 
         attempt()
 
+    # Bypassed by C
     def _ask(
         self,
         transactional_id: str,

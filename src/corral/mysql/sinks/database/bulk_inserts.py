@@ -55,11 +55,13 @@ def pack_rows(rows: Sequence[Row]) -> list[bytes]:
     return pack_in_python(rows) if NATIVE is None else NATIVE.pack_bulk_rows(rows)
 
 
+# Twin in C: pack_bulk_rows in native/mysql/bulk_rows.c
 def pack_in_python(rows: Sequence[Row]) -> list[bytes]:
-    """The twin of ``pack_bulk_rows`` in ``native/mysql/bulk_rows.c``."""
+    """Pack the parameters of each row without the C extension."""
     return [b"".join(map(_parameter, row)) for row in rows]
 
 
+# Bypassed by C
 def _parameter(value: object) -> bytes:
     """A byte that tells whether the value is NULL, and the value."""
     if value is None:

@@ -107,8 +107,8 @@ def test_a_broker(tmp_path, release, name):
         check_topics_transactions_and_offsets(broker.bootstrap_servers)
 
 
-@pytest.mark.parametrize("name", [pytest.param("nodes", marks=pytest.mark.slow), "nodes-stopped"])
-@pytest.mark.parametrize("release", LAST_IS_FAST)
+@pytest.mark.parametrize("name", ["nodes", "nodes-stopped"])
+@pytest.mark.parametrize("release", LATER)
 def test_three_nodes(tmp_path, release, name):
     async def scenario() -> None:
         async with Nodes(unpack(release, tmp_path) / name, NODES) as nodes:
@@ -125,7 +125,7 @@ def test_three_nodes(tmp_path, release, name):
     asyncio.run(scenario())
 
 
-@pytest.mark.parametrize("release", LAST_IS_FAST)
+@pytest.mark.parametrize("release", LATER)
 def test_a_backup(tmp_path, release):
     backup = unpack(release, tmp_path) / "backup"
     with Server() as server, Broker() as broker:

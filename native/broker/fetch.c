@@ -11,7 +11,7 @@
 #include "broker/traffic.h"
 #include "threads/data_threads.h"
 
-enum { API_KEY = 1, TURN_PARTITIONS = 500, PARTITIONS_PER_MS = 32 };
+enum { API_KEY = 1, DEBUGGER = -2, TURN_PARTITIONS = 500, PARTITIONS_PER_MS = 32 };
 
 /* The functions have the names of the methods of `Fetch`. Those that return an int return -1 with an exception. */
 
@@ -83,8 +83,9 @@ static int count_traffic(PyObject *fetch) {
 /* DECLINED if a quota may hold the response back, or Python has to count it. */
 static Outcome charge_quotas(PyObject *fetch) {
     PyObject *context = SLOT(fetch, in_fetch.context), *reader = SLOT(fetch, in_fetch.reader);
-    if (int_field(SLOT(fetch, in_fetch.request), FETCH_DATA_REPLICA_ID) < 0)
-        return admit_fetch(context, connection_of(fetch), (double)int_in(reader, in_fetch_reader.size));
+    int64_t replica_id = int_field(SLOT(fetch, in_fetch.request), FETCH_DATA_REPLICA_ID);
+    if (replica_id == DEBUGGER) return DECLINED; /* see `reads_as_broker` */
+    if (replica_id < 0) return admit_fetch(context, connection_of(fetch), (double)int_in(reader, in_fetch_reader.size));
     PyObject *quotas = PyObject_GetAttr(context, names.replication_quotas);
     int is_limited = quotas ? is_true_at(quotas, names.leader, names.is_limited) : -1;
     Py_XDECREF(quotas);

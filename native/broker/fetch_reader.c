@@ -126,7 +126,7 @@ static bool serves_consumer(Reading *reading, PyObject *partition) {
                               is_set(partition, in_partition.tells_followers);
     return (reading->version >= FOLLOWERS_SERVE_SINCE || is_leader(partition)) && !may_prefer_replica &&
            (reading->version >= ZSTD_SINCE || number_in(rules, in_rules.codec, CODEC_NONE) != CODEC_ZSTD) &&
-           SLOT(partition, in_partition.remote_log) == Py_None;
+           starts_with_its_log(partition);
 }
 
 static Outcome read_for_consumer(Reading *reading, PyObject *position, PyObject *partition, PyObject **fetched) {

@@ -15,7 +15,6 @@ enum { ELEMENTS_AT_ONCE = 3000 };
 #define ATTRIBUTES(X)       \
     X(current_leader_epoch) \
     X(isolation_level)      \
-    X(lost_head_end)        \
     X(name)                 \
     X(partition_index)      \
     X(partitions)           \
@@ -69,9 +68,7 @@ static int64_t epoch_at(PyObject *epochs, int64_t offset) {
 
 static bool find_start(PyObject *partition, int64_t *offset, int64_t *epoch) {
     PyObject *log = SLOT(partition, in_partition.log);
-    int64_t lost_end;
-    if (SLOT(partition, in_partition.remote_log) != Py_None) return false;
-    if (!get_number(log, attributes.lost_head_end, &lost_end) || lost_end) return false;
+    if (!starts_with_its_log(partition)) return false;
     *offset = int_in(log, in_log.start_offset);
     *epoch = epoch_at(SLOT(log, in_log.leader_epochs), *offset);
     return true;

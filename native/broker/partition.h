@@ -12,6 +12,12 @@ static inline bool is_leader(PyObject *partition) {
     return int_in(partition, in_partition.leader) == int_in(partition, in_partition.broker_id);
 }
 
+/* Whether consumers begin at the log's start offset. Tiers and a lost head move it: see `Partition.start_offset`. */
+static inline bool starts_with_its_log(PyObject *partition) {
+    return SLOT(partition, in_partition.remote_log) == Py_None &&
+           !int_in(SLOT(partition, in_partition.log), in_log.lost_head_end);
+}
+
 /* The partitions of one topic, in `Replicas`. Both references are owned. */
 typedef struct {
     PyObject *name, *partitions;

@@ -54,7 +54,7 @@ class Turn:
                 await asyncio.sleep(0)
 
 
-# Bypassed by C
+# Bypassed by C only where its caller is
 def slices(items: Iterable[T], size: int) -> Iterator[list[T]]:
     """Lists of ``size`` items; the last one may be shorter."""
     rest = iter(items)

@@ -448,3 +448,24 @@ def test_a_throttled_session_gets_all_records_at_the_rate_of_its_quota(server: S
         loop.run(response.throttle_time_ms + 1)
     assert offsets == list(range(200))
     assert 85_000 <= waited_ms <= 105_000
+
+
+def test_consumers_are_sent_past_a_lost_head_that_was_given_up(server: Server) -> None:
+    client, partition = known_client(server), server.broker.partition()
+    partition.append(bytearray(from_producer(0, b"open", in_transaction=True)), 0)
+    append(server, 0, 4)
+    partition.log.lost_head_end, partition.gives_up_head = 3, True
+
+    client.write(fetch_frame(5, max_wait_ms=0))
+    assert fetched(client).responses[0].partitions[0].log_start_offset == 3
+    client.write(fetch_frame(0, max_wait_ms=0, isolation_level=1))
+    assert fetched(client).responses[0].partitions[0].error_code == ErrorCode.OFFSET_OUT_OF_RANGE
+
+
+def test_the_reads_of_a_broker_do_not_use_up_the_quota_of_consumers(server: Server) -> None:
+    server.broker.throttling.configure("users/<default>", {"consumer_byte_rate": "1000"})
+    client = known_client(server)
+    append(server, 0, 5)
+    for replica_id in (-1, *[reader.DEBUGGER] * 8, -1):
+        client.write(fetch_frame(0, replica_id=replica_id))
+        assert batch_counts(client) == [5]

@@ -115,7 +115,7 @@ class PartitionLog:
         """Whether opening the log has shown a loss, other than the torn end of a write that was never synced."""
         self.gap_offset = loaded.gap_offset
         """The first offset that is missing or damaged, if the log goes on after it."""
-        self.lost_head_end = loaded.lost_head_end
+        self.lost_head_end: Shared[int] = loaded.lost_head_end
         """Where the files begin if the oldest ones are lost, else 0. The start offset stays until that is accepted."""
         self.manifest = loaded.manifest
         self.is_released: Shared[bool] = False

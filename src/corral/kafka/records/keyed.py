@@ -11,6 +11,7 @@ from corral.system.native import NATIVE
 _Pair = tuple[Annotated[bytes, "C: PAIR_KEY"], Annotated[bytes | None, "C: PAIR_VALUE"]]
 
 
+# Twin in C: keyed_batch in native/records/keyed_batch.c
 def keyed_batch(
     records: Sequence[_Pair],
     timestamp: int,

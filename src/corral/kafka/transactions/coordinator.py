@@ -368,7 +368,7 @@ class TransactionCoordinator:
         except RequestError:
             return False
 
-    # Bypassed by C
+    # Bypassed by C, whose path uses `has_partitions`
     def verify_partition(self, transactional_id: str, producer: Identity, partition: PartitionKey) -> ErrorCode:
         """Whether a partition is part of the producer's open transaction."""
         try:

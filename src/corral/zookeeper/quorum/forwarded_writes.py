@@ -244,6 +244,7 @@ class ForwardedWrites:
             waits.reply = (self.zxid, 0, reply_to_sync(body, by_quorum=data == QUORUM) or b"")
             self._answer(session_id)
 
+    # Bypassed by C
     def _find(self, session_id: int, xid: int) -> _Awaited | None:
         """The request that a transaction answers; None if the client sent it through another member."""
         for waits in self._awaited[session_id]:

@@ -433,6 +433,7 @@ class WritePipeline:
         if self._after_batch is not None:
             self._after_batch()
 
+    # Bypassed by C
     def _apply(self, proposed: Proposed, now_ms: int) -> None:
         """Apply one transaction, notify watchers, and queue the reply."""
         connection, xid, op, txn_type, zxid, time_ms, session_id, record, effect, digest = proposed

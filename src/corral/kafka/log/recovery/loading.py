@@ -110,7 +110,7 @@ def load(
     return loaded
 
 
-# Bypassed by C
+# Bypassed by C only where its caller is
 def _ignore(size: int) -> None:
     """The caller does not want to know."""
 

@@ -118,7 +118,7 @@ class SuspectTransactions:
         known = None if partition is None else partition.log.producers.get(producer[0])
         return known is not None and known.transaction_start is not None and known.epoch < producer[1]
 
-    # Bypassed by C
+    # Bypassed by C, which calls `TransactionAdmission.admit_at_once`
     def holds_records(self, key: PartitionKey, producer: tuple[int, int]) -> bool:
         """Whether records have to wait although the coordinator has admitted them.
 

@@ -51,7 +51,7 @@ def refuse(wanted: Wanted, code: ErrorCode, aborted: Sequence[tuple[int, int]] |
     return FetchedPartition(wanted.topic, wanted.topic_id, wanted.partition, code, aborted=aborted)
 
 
-# Bypassed by C
+# Twin in C: read_for_consumer in native/broker/fetch_reader.c
 def read_for_consumer(
     context: FetchContext, request: FetchData, version: int, position: Position, left: int, *, is_first: bool
 ) -> FetchedPartition:

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from corral.kafka.server.fetch.sessions import Position
 
 
+# Twin in C: read_for_follower in native/broker/fetch_reader.c
 def read_for_follower(
     context: FetchContext, request: FetchData, position: Position, left: int, *, is_first: bool
 ) -> FetchedPartition:

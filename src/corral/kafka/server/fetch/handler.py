@@ -311,7 +311,7 @@ class Fetch:
         else:
             self._answer.send(response, throttle_ms)
 
-    # Bypassed by C
+    # Twin in C: charge_quotas in native/broker/fetch.c
     def _charge_quotas(self) -> int:
         """Count the records, or withhold them from a consumer that is over its quota. Returns the throttle time."""
         context, reader, connection = self._context, self._reader, self._answer.connection

@@ -36,7 +36,7 @@ def may_follow(authorizer: Authorizer, connection: Subject) -> bool:
 
 
 def reads_as_broker(authorizer: Authorizer | None, connection: Subject, request: FetchData) -> bool:
-    """Whether a broker reads a log without following it. Like a follower, it needs no Read and has no client quota."""
+    """Whether a broker reads a log without following it. It needs no Read, and its bytes count for no quota."""
     return request.replica_id == DEBUGGER and (
         authorizer is None or authorizer.allows(connection, Operation.CLUSTER_ACTION, ResourceType.CLUSTER)
     )

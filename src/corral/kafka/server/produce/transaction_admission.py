@@ -126,7 +126,7 @@ class TransactionAdmission:
         )
         return codes == [0]
 
-    # Bypassed by C
+    # Bypassed by C, which calls `admit_at_once`
     def admit(
         self,
         transactional_id: str,
@@ -165,7 +165,7 @@ class TransactionAdmission:
         else:
             self._ask(transactional_id, producer, unknown, answered, adds=False)
 
-    # Bypassed by C
+    # Bypassed by C, which calls `admit_at_once`
     def admit_batches(self, request: ProduceData, version: int, done: Callable[[Refused], None]) -> None:
         """Call ``done`` with the partitions that must not take their batch, each with the error for the producer."""
         producers: set[Producer] = set()
@@ -229,7 +229,7 @@ class TransactionAdmission:
 
         attempt()
 
-    # Bypassed by C
+    # Bypassed by C, which calls `admit_at_once`
     def _ask(
         self,
         transactional_id: str,

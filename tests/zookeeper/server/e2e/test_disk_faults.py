@@ -155,7 +155,8 @@ def test_full_disk_while_snapshotting_stops_nobody(tmp_path: Path, caplog: pytes
         write(client)
         wait_until(lambda: int(monitored(server.port)["snapshot_error_count"]), "a snapshot fails")
         assert "No space left" in caplog.text
-        assert not list(tmp_path.glob("version-2/*.tmp"))
+        # A later snapshot may still be under way.
+        wait_until(lambda: not list(tmp_path.glob("version-2/*.tmp")), "the failed snapshots are removed")
         disk.full = False
         before = server.call(lambda each: each.database.snapshotter.last_zxid)
         write(client)

@@ -47,6 +47,7 @@ static bool get_number(PyObject *object, PyObject *attribute, int64_t *value) {
 static bool find_end(const Listing *listing, PyObject *partition, int64_t *offset) {
     PyObject *log = SLOT(partition, in_partition.log);
     if (int_in(log, in_log.high_watermark) < int_in(partition, in_partition.epoch_start)) return false;
+    if (int_in(log, in_log.lost_head_end)) return false; /* see `Partition.last_stable_offset` */
     bool is_committed = listing->isolation_level == ONLY_COMMITTED;
     *offset = int_of(is_committed ? last_stable_offset(log) : SLOT(log, in_log.high_watermark));
     return true;

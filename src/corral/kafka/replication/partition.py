@@ -518,8 +518,9 @@ class Partition:
     # Bypassed by C
     @property
     def last_stable_offset(self) -> int:
-        """The offset before which no transaction is open."""
-        return self.log.last_stable_offset
+        """The offset before which no transaction is open. One that began in a lost head counts from the end of that."""
+        stable = self.log.last_stable_offset
+        return min(max(stable, self.local_start_offset), self.high_watermark) if self.gives_up_head else stable
 
     # Twin in C: find_end in native/broker/log_ends.c
     def visible_end(self, isolation_level: int) -> int:
@@ -530,8 +531,12 @@ class Partition:
     @property
     def start_offset(self) -> int:
         """The first offset that consumers can read."""
-        if self.remote_log is not None:
-            return self.remote_log.start_offset
+        return self.local_start_offset if self.remote_log is None else self.remote_log.start_offset
+
+    # Bypassed by C
+    @property
+    def local_start_offset(self) -> int:
+        """The first offset in the files of this broker that consumers can read."""
         return max(self.log.start_offset, self.log.lost_head_end) if self.gives_up_head else self.log.start_offset
 
     # Bypassed by C

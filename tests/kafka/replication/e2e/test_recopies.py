@@ -19,6 +19,7 @@ from corral.kafka.log.dirs.manager import LogManager
 from corral.kafka.log.losses import accepted_gaps
 from corral.kafka.log.partition_log import Origin, PartitionLog
 from corral.kafka.protocol.errors import ErrorCode
+from corral.kafka.protocol.messages import data as messages
 from corral.kafka.protocol.messages.topics import (
     CreatableReplicaAssignment,
     CreatableTopic,
@@ -35,7 +36,7 @@ from corral.ops.verify.meter import Meter
 from corral.ops.verify.repair import Recopy, recopy_unequal
 from corral.simulation.kafka.stored import read_batches, segments
 from tests.support.kafka.broker_cluster import broker_cluster
-from tests.support.kafka.record_batches import batch, marker
+from tests.support.kafka.record_batches import batch, from_producer, marker
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.virtual_time, pytest.mark.slow]
@@ -393,6 +394,23 @@ async def test_a_head_that_all_replicas_lack_is_reported_and_given_up(tmp_path, 
             assert [(topic.records(each), topic.recopies(each)) for each in replicas] == [(rest, 0)] * len(replicas)
             assert caplog.text.count("no replica has offsets 0 to 1") == reports
             assert caplog.text.count("the oldest segments are missing") == reports * len(replicas)
+
+
+async def test_a_transaction_that_began_in_a_lost_head_sends_no_consumer_there(tmp_path):
+    async with topic_of(tmp_path, UNCLEAN, replicas=(3, 1)) as topic:
+        topic.leader.append(bytearray(from_producer(0, b"open", in_transaction=True)), 0)
+        await topic.fill()
+        await topic.lead_alone(3, {3: tuple(range(12))})
+        await until(lambda: topic.leader.gives_up_head)
+        assert (topic.leader.log.first_unstable_offset, topic.leader.start_offset) == (10, 12)
+
+        latest = messages.ListOffsetsTopic(name="t", partitions=[messages.ListOffsetsPartition(timestamp=-1)])
+        request = messages.ListOffsetsRequest(replica_id=-1, isolation_level=1, topics=[latest])
+        assert (await topic.cluster.ask(3, request, 5)).topics[0].partitions[0].offset == 12
+        wanted = messages.FetchTopic(topic="t", partitions=[messages.FetchPartition(fetch_offset=12)])
+        response = await topic.cluster.ask(3, messages.FetchRequest(isolation_level=1, topics=[wanted]), 11)
+        (result,) = response.responses[0].partitions
+        assert (result.error_code, result.last_stable_offset, result.records) == (0, 12, b"")
 
 
 @pytest.mark.parametrize("offset", [0, 4])

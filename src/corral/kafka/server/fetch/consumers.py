@@ -66,7 +66,7 @@ def read_for_consumer(
         return refuse(wanted, code)
     topic, topic_id, index, offset, bytes_max, _, _, _ = wanted
     log = partition.log
-    stable = log.last_stable_offset
+    stable = partition.last_stable_offset
     if request.rack:
         nearer = find_nearer_replica(context.metadata, context.replicas, partition, request.rack, offset)
         if nearer >= 0:

@@ -190,7 +190,7 @@ class LogOffsetHandlers:
             if timestamp == latest and not partition.is_behind_last_leader:
                 offset = partition.visible_end(isolation_level)
             elif timestamp == earliest and (tiers is None or tiers.find(partition) is None):
-                offset = _local_start(partition)
+                offset = partition.local_start_offset
                 epoch = partition.log.leader_epochs.epoch_at(offset)
             else:
                 return None
@@ -238,12 +238,6 @@ class LogOffsetHandlers:
                 results.append(result)
             topics.append(OffsetForLeaderTopicResult(topic=topic.topic, partitions=results))
         request.reply(OffsetForLeaderEpochResponse(topics=topics))
-
-
-def _local_start(partition: Partition) -> int:
-    """The first offset in the files of this broker that consumers can read."""
-    start, lost_end = partition.log.start_offset, partition.log.lost_head_end
-    return lost_end if lost_end > start and partition.gives_up_head else start
 
 
 class _Pending(NamedTuple):
@@ -332,7 +326,7 @@ class _Search:
             epoch = self.partition.leader_epoch if self.partition.is_leader else partition_log.leader_epochs.latest
             found = TimestampAndOffset(-1, self._upper_offset(), -1 if epoch is None else epoch)
         elif self.wanted.timestamp in (Time.EARLIEST, Time.EARLIEST_LOCAL):
-            start = _local_start(self.partition)
+            start = self.partition.local_start_offset
             found = TimestampAndOffset(-1, start, partition_log.leader_epochs.epoch_at(start))
         return self._result(found)
 

@@ -15,6 +15,7 @@ from corral.kafka.protocol.messages import data as messages
 from corral.kafka.protocol.messages.brokers import StopReplicaPartitionState
 from corral.kafka.quotas.throttling import PRODUCED_BYTES
 from corral.kafka.records.budget import TURN_NS, Budget
+from corral.kafka.security.acls import CLUSTER_NAME, Entry, Operation, Pattern, Permission, ResourceType
 from corral.kafka.server.fetch import handler, reader
 from corral.kafka.server.network.output import SocketOutput
 from tests.support.kafka.batch_requests import outcomes, request_of
@@ -54,13 +55,14 @@ def append(server: Server, index: int, count: int = 1) -> None:
         server.broker.partition(index=index).append(bytearray(BATCH), 0)
 
 
-def fetch_frame(*offsets: int, partition_max_bytes: int = 1 << 20, **fields: Any) -> bytes:
+def fetch_frame(*offsets: int, partition_max_bytes: int = 1 << 20, client_id: bytes = b"c", **fields: Any) -> bytes:
     wanted = [
         messages.FetchPartition(partition=index, fetch_offset=offset, partition_max_bytes=partition_max_bytes)
         for index, offset in enumerate(offsets)
     ]
     topics = [messages.FetchTopic(topic="t", partitions=wanted)] if wanted else []
-    return frame_of(messages.FetchRequest(**{"max_wait_ms": 500, "min_bytes": 1, **fields}, topics=topics), 12)
+    request = messages.FetchRequest(**{"max_wait_ms": 500, "min_bytes": 1, **fields}, topics=topics)
+    return frame_of(request, 12, client_id=client_id)
 
 
 def fetched(client: Client) -> messages.FetchResponse | None:
@@ -467,5 +469,29 @@ def test_the_reads_of_a_broker_do_not_use_up_the_quota_of_consumers(server: Serv
     client = known_client(server)
     append(server, 0, 5)
     for replica_id in (-1, *[reader.DEBUGGER] * 8, -1):
-        client.write(fetch_frame(0, replica_id=replica_id))
+        client.write(fetch_frame(0, replica_id=replica_id, client_id=b"broker-2"))
         assert batch_counts(client) == [5]
+
+
+@pytest.mark.parametrize("client_id", [b"c", b"broker--2-fetcher-0"], ids=["any", "kafka-replica-verification"])
+def test_the_quota_holds_for_tools_with_the_replica_id_for_debugging(server: Server, client_id: bytes) -> None:
+    server.broker.throttling.configure("users/<default>", {"consumer_byte_rate": "200"})
+    append(server, 0, 5)
+    for count in (3, 0):
+        client = Client(server)
+        client.write(fetch_frame(0, replica_id=reader.DEBUGGER, client_id=client_id))
+        assert batch_counts(client) == [count]
+
+
+@pytest.mark.parametrize(("principal", "count"), [("User:other-broker", 3), ("User:alice", 0)])
+def test_only_cluster_action_frees_a_client_from_the_quota(cluster: ReplicaCluster, principal: str, count: int) -> None:
+    cluster.lead(1, 0, [1], replicas=[1])
+    server = Server(cluster.brokers[1], has_authorizer=True)
+    right = Entry("User:other-broker", "*", Operation.CLUSTER_ACTION, Permission.ALLOW)
+    server.acls.replace(Pattern(ResourceType.CLUSTER, CLUSTER_NAME), (right,))
+    server.broker.throttling.configure("users/<default>", {"consumer_byte_rate": "200"})
+    append(server, 0, 3)
+    for expected in (3, count):
+        client = Client(server, principal)
+        client.write(fetch_frame(0, replica_id=reader.DEBUGGER, client_id=b"broker-2"))
+        assert batch_counts(client) == [expected]

@@ -6,7 +6,7 @@ import asyncio
 import logging
 import ssl
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary
 
 from corral.kafka.client.connection import AuthenticationFailedError, Authenticator, BrokerConnection, Done, response_of
@@ -18,6 +18,18 @@ if TYPE_CHECKING:
     from corral.system.tls.contexts import Contexts
 
 log = logging.getLogger(__name__)
+
+_CLIENT_ID_PREFIX: Final = "broker-"
+
+
+def broker_client_id(broker_id: int) -> str:
+    """The client id with which a broker sends its requests."""
+    return f"{_CLIENT_ID_PREFIX}{broker_id}"
+
+
+def is_broker_client_id(client_id: str) -> bool:
+    """Whether a client calls itself a broker. That proves nothing."""
+    return client_id.startswith(_CLIENT_ID_PREFIX) and client_id.removeprefix(_CLIENT_ID_PREFIX).isdecimal()
 
 
 class Link:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Annotated, Final
 
+from corral.kafka.client.links import is_broker_client_id
 from corral.kafka.controller.log_ends import DEBUGGER
 from corral.kafka.log.files import may_keep_open
 from corral.kafka.log.results import NOTHING
@@ -35,10 +36,15 @@ def may_follow(authorizer: Authorizer, connection: Subject) -> bool:
     return authorizer.demand(connection, Operation.CLUSTER_ACTION, ResourceType.CLUSTER, api="Fetch")
 
 
-def reads_as_broker(authorizer: Authorizer | None, connection: Subject, request: FetchData) -> bool:
-    """Whether a broker reads a log without following it. It needs no Read, and its bytes count for no quota."""
-    return request.replica_id == DEBUGGER and (
-        authorizer is None or authorizer.allows(connection, Operation.CLUSTER_ACTION, ResourceType.CLUSTER)
+def reads_as_broker(authorizer: Authorizer | None, connection: Connection, request: FetchData) -> bool:
+    """Whether a broker reads a log without following it. It needs no Read, and its bytes count for no quota.
+
+    Tools such as ``kafka-replica-verification`` send the same replica id. They are consumers, as in Kafka.
+    """
+    return (
+        request.replica_id == DEBUGGER
+        and is_broker_client_id(connection.client_id)
+        and (authorizer is None or authorizer.allows(connection, Operation.CLUSTER_ACTION, ResourceType.CLUSTER))
     )
 
 

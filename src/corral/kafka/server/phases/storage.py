@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from corral.kafka.client.authentication import make_authenticator
-from corral.kafka.client.links import Links
+from corral.kafka.client.links import Links, broker_client_id
 from corral.kafka.log.dirs.manager import LogManager
 from corral.kafka.replication.replicas import Replicas
 from corral.kafka.replication.settings import RACK_AWARE
@@ -133,7 +133,7 @@ def _make_links(context: StartContext, identity: Identity, authenticator: Authen
 
     return Links(
         address,
-        f"broker-{config.broker_id}",
+        broker_client_id(config.broker_id),
         config.replication.replica_socket_timeout_ms / 1000,
         authenticator,
         socket_server.security.to_brokers,

@@ -570,6 +570,7 @@ async def test_cluster_action_is_enough_for_brokers_but_not_for_consumers(tmp_pa
         right = Entry("User:ANONYMOUS", "*", Operation.CLUSTER_ACTION, Permission.ALLOW)
         await site.cluster.brokers[1].identity.acls.add(Pattern(ResourceType.CLUSTER, CLUSTER_NAME), [right])
         del site.cluster.settings["super_users"]
+        site.cluster.settings["broker_id"] = -1  # the id then comes from meta.properties
         await site.lose_power()
         assert await site.is_committed(offset)
         broker = site.cluster.brokers[1]

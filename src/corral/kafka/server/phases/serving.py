@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING
 
+from corral.kafka.client.links import broker_client_id
 from corral.kafka.controller.channel import ControllerChannel
 from corral.kafka.controller.member import ClusterMember
 from corral.kafka.groups.coordinator import GroupCoordinator
@@ -115,7 +116,7 @@ def build_serving(context: StartContext, identity: Identity, storage: Storage) -
     controller_channel = ControllerChannel(
         member.controller.live_broker,
         config.network.inter_broker_listener,
-        f"broker-{config.broker_id}",
+        broker_client_id(identity.node_id),
         config.replication.controller_socket_timeout_ms / 1000,
         storage.authenticator,
         socket_server.security.to_brokers,

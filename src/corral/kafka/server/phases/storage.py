@@ -133,7 +133,7 @@ def _make_links(context: StartContext, identity: Identity, authenticator: Authen
 
     return Links(
         address,
-        broker_client_id(config.broker_id),
+        broker_client_id(identity.node_id),
         config.replication.replica_socket_timeout_ms / 1000,
         authenticator,
         socket_server.security.to_brokers,

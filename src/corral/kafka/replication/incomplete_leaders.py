@@ -29,6 +29,10 @@ log = logging.getLogger(__name__)
 
 _RETRY_FIRST_S: Final = 0.02
 _RETRY_MAX_S: Final = 1.0
+_TIERS_WAIT: Final = (
+    ". If the store lacks some, consumers wait there, and no segment is copied to the store. Start that broker, or "
+    "reassign the partition without it to accept the loss"
+)
 
 
 class IncompleteLeaders:
@@ -109,7 +113,10 @@ class IncompleteLeaders:
                 await self._hand_over(partition, better[0][1], better[0][0])
             elif not better and len(firsts) == len(running) and not partition.gives_up_head:
                 absent = ", ".join(str(broker) for broker in others if broker not in running)
-                log.warning("%r leads without the records before %d. Broker %s may have them", partition, end, absent)
+                log.warning(
+                    "%r leads without the records before %d. Broker %s may have them%s",
+                    *(partition, end, absent, "" if partition.remote_log is None else _TIERS_WAIT),
+                )
                 partition.gives_up_head = True
                 partition.beginning_changed()
             await asyncio.sleep(backoff.next())

@@ -116,7 +116,7 @@ class Partition:
         self.is_eligible = False
         """Whether the controller has named this replica in the ELR during this leader epoch."""
         self.gives_up_head = False
-        """Whether consumers are told that the log begins after its lost head. Until then they wait."""
+        """Whether no running replica has the lost head. See :attr:`local_start_offset`."""
         self.recopies = 0
         """How often this replica has begun to set its whole log aside."""
         self.source_epochs: Sequence[tuple[int, int]] = ()
@@ -536,8 +536,14 @@ class Partition:
     # Bypassed by C
     @property
     def local_start_offset(self) -> int:
-        """The first offset in the files of this broker that consumers can read."""
-        return max(self.log.start_offset, self.log.lost_head_end) if self.gives_up_head else self.log.start_offset
+        """Where the log of this broker begins for consumers. They wait at a lost head until it is given up.
+
+        With tiered storage they wait until the loss is accepted. The store may have earlier records, and then no
+        start offset can tell them what they skip.
+        """
+        log = self.log
+        skips_head = self.gives_up_head and self.remote_log is None
+        return max(log.start_offset, log.lost_head_end) if skips_head else log.start_offset
 
     # Bypassed by C
     def read(self, offset: int, max_bytes: int, upper_offset: int, *, at_least_one: bool) -> Slice:
@@ -546,7 +552,7 @@ class Partition:
         if self.remote_log is not None and 0 <= offset < max(log.start_offset, min(log.lost_head_end, log.copied_end)):
             return self.remote_log.read(offset, max_bytes, at_least_one=at_least_one)
         if log.start_offset <= offset < log.lost_head_end:
-            if self.gives_up_head:
+            if offset < self.local_start_offset:
                 raise OffsetOutOfRangeError(offset, log.lost_head_end, log.end_offset)
             return NOTHING
         return log.read(offset, max_bytes, upper_offset, at_least_one=at_least_one)

@@ -425,7 +425,7 @@ class TierLeader:
     def _next_segment(self) -> tuple[Segment, int] | None:
         """The oldest closed segment with records that are not in the store, and its end."""
         partition_log = self.partition.log
-        if partition_log.copied_end < partition_log.lost_head_end and not self.partition.gives_up_head:
+        if partition_log.copied_end < partition_log.lost_head_end:
             # Another replica may still copy the records that this one has lost.
             return None
         for segment, following in pairwise(partition_log.segments):

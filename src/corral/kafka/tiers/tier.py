@@ -130,12 +130,17 @@ class Tier:
     @property
     def start_offset(self) -> int:
         """See :class:`~corral.kafka.replication.partition.RemoteLog`."""
-        return min(self.first_offset, self.partition.log.start_offset)
+        return min(self.first_offset, self._first_local_offset)
+
+    @property
+    def _first_local_offset(self) -> int:
+        partition_log = self.partition.log
+        return max(partition_log.start_offset, partition_log.lost_head_end)
 
     @property
     def _is_all_local(self) -> bool:
         """Whether the broker's files have the whole log, so that readers need no store."""
-        return self.first_offset >= self.partition.log.start_offset
+        return self.first_offset >= self._first_local_offset
 
     def invalidate(self) -> None:
         """List the segments again before they are used: another broker may have copied some."""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from corral.kafka.log.losses import accepted_gaps
 from corral.kafka.protocol.errors import ErrorCode
-from corral.kafka.replication.log_summaries import fillable_gap
+from corral.kafka.replication.log_summaries import fillable_gap, first_batch
 from corral.system.backoff import Backoff
 from corral.system.errors import StorageError
 
@@ -29,10 +29,6 @@ log = logging.getLogger(__name__)
 
 _RETRY_FIRST_S: Final = 0.02
 _RETRY_MAX_S: Final = 1.0
-_TIERS_WAIT: Final = (
-    ". If the store lacks some, consumers wait there, and no segment is copied to the store. Start that broker, or "
-    "reassign the partition without it to accept the loss"
-)
 
 
 class IncompleteLeaders:
@@ -54,12 +50,14 @@ class IncompleteLeaders:
         self._stuck.discard(partition)
         if (task := self._tasks.pop(partition, None)) is not None:
             task.cancel()
+        partition.head_gap_end = 0
         if self._is_closed or not (partition.log.lost_head_end or accepted_gaps(partition.log)):
             return
         partition.gives_up_head = False
+        partition.head_gap_end = _head_gap_end(partition)
         if partition.is_leader and len(partition.replicas) == 1:
             _accept(partition)
-        if partition.is_leader and (partition.log.lost_head_end or len(partition.replicas) > 1):
+        if partition.is_leader and (partition.lost_head_end or len(partition.replicas) > 1):
             self._tasks[partition] = asyncio.create_task(self._resolve(partition), name="incomplete leader")
 
     def close(self) -> None:
@@ -102,10 +100,10 @@ class IncompleteLeaders:
 
     async def _find_head(self, partition: Partition, others: list[int]) -> None:
         backoff, partition_log = Backoff(_RETRY_FIRST_S, _RETRY_MAX_S), partition.log
-        while partition_log.lost_head_end:
+        while partition.lost_head_end:
             running = [broker for broker in others if self._metadata.is_alive(broker)]
             firsts = {broker: each.first_offset for broker, each in (await self._ask(partition, running)).items()}
-            end = partition_log.lost_head_end
+            end = partition.lost_head_end
             better = sorted((first, broker) for broker, first in firsts.items() if first < end)
             if end <= partition_log.copied_end or (len(firsts) == len(others) and not better):
                 _accept(partition)
@@ -113,22 +111,32 @@ class IncompleteLeaders:
                 await self._hand_over(partition, better[0][1], better[0][0])
             elif not better and len(firsts) == len(running) and not partition.gives_up_head:
                 absent = ", ".join(str(broker) for broker in others if broker not in running)
-                log.warning(
-                    "%r leads without the records before %d. Broker %s may have them%s",
-                    *(partition, end, absent, "" if partition.remote_log is None else _TIERS_WAIT),
-                )
+                log.warning("%r leads without the records before %d. Broker %s may have them", partition, end, absent)
                 partition.gives_up_head = True
                 partition.beginning_changed()
             await asyncio.sleep(backoff.next())
 
 
+def _head_gap_end(partition: Partition) -> int:
+    """See ``Partition.head_gap_end``. A recorded gap can be too wide, and to accept that one would delete records."""
+    partition_log = partition.log
+    if not (partition.is_leader and partition_log.config.remote_storage_enable):
+        return 0
+    begins_with_gap = any(first == partition_log.start_offset for first, _ in accepted_gaps(partition_log))
+    return first_batch(partition_log) if begins_with_gap else 0
+
+
 def _accept(partition: Partition) -> None:
     partition_log = partition.log
-    start, end = partition_log.start_offset, partition_log.lost_head_end
+    start, end = partition_log.start_offset, partition.lost_head_end
     if not end or end > partition_log.high_watermark:
         return
-    if end > partition_log.copied_end:
+    if not partition_log.config.remote_storage_enable:
         log.warning("%r begins at offset %d now: no replica has offsets %d to %d", partition, end, start, end - 1)
+    elif end > partition_log.copied_end:
+        log.warning(
+            "%r: no replica has offsets %d to %d. Those that the store lacks are lost", partition, start, end - 1
+        )
     try:
         partition_log.delete_before(end, "their files are gone")
     except StorageError:

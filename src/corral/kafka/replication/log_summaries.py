@@ -52,7 +52,7 @@ def summarize(partition: Partition, query: LogSummaryQuery) -> LogSummary:
     gaps = merge_gaps([*accepted_gaps(log), *([] if log.gap_offset is None else [(log.gap_offset, log.end_offset)])])
     common_epoch, common_epoch_end = log.leader_epochs.end_of(query.last_epoch)
     return LogSummary(
-        first_offset=max(log.start_offset, _first_batch(log) if query.wants_first_batch else log.first_stored_offset),
+        first_offset=max(log.start_offset, first_batch(log) if query.wants_first_batch else log.first_stored_offset),
         lost_head_end=log.lost_head_end,
         size=log.size,
         removed_end=content.removed_end,
@@ -105,7 +105,7 @@ def lost_by_leader(log: PartitionLog, leader: LogSummary) -> list[range]:
     return [each for each in lost if each]
 
 
-def _first_batch(log: PartitionLog) -> int:
+def first_batch(log: PartitionLog) -> int:
     """The name of the first segment says too little: compaction, or a leader without its head, leaves a gap there."""
     for segment in log.segments:
         if segment.size:
@@ -157,7 +157,7 @@ class LogSummaries:
             latest = partition.log.leader_epochs.latest if partition in self.repairing else None
             query = LogSummaryQuery(
                 broker_id=self._broker_id,
-                wants_first_batch=bool(partition.log.lost_head_end),
+                wants_first_batch=bool(partition.lost_head_end),
                 last_epoch=-1 if latest is None else latest,
             )
             wanted = ListOffsetsPartition(

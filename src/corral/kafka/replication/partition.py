@@ -81,6 +81,7 @@ class Partition:
         "followers",
         "gives_up_head",
         "has_resigned",
+        "head_gap_end",
         "index",
         "is_closed",
         "is_eligible",
@@ -117,6 +118,8 @@ class Partition:
         """Whether the controller has named this replica in the ELR during this leader epoch."""
         self.gives_up_head = False
         """Whether no running replica has the lost head. See :attr:`local_start_offset`."""
+        self.head_gap_end = 0
+        """The first batch of a leader with tiered storage whose log begins with a gap, else 0."""
         self.recopies = 0
         """How often this replica has begun to set its whole log aside."""
         self.source_epochs: Sequence[tuple[int, int]] = ()
@@ -546,12 +549,24 @@ class Partition:
         return max(log.start_offset, log.lost_head_end) if skips_head else log.start_offset
 
     # Bypassed by C
+    @property
+    def lost_head_end(self) -> int:
+        """As that of the log, but also for a copy of a log without its head, which has a gap there."""
+        log = self.log
+        has_gap = self.head_gap_end > log.start_offset and log.config.remote_storage_enable
+        return log.lost_head_end or (self.head_gap_end if has_gap else 0)
+
+    def _is_in_store(self, offset: int) -> bool:
+        """Whether consumers get an offset from tiered storage."""
+        return 0 <= offset < max(self.log.start_offset, min(self.lost_head_end, self.log.copied_end))
+
+    # Bypassed by C
     def read(self, offset: int, max_bytes: int, upper_offset: int, *, at_least_one: bool) -> Slice:
         """See :meth:`PartitionLog.read`. AWAITED: the records are old, and :meth:`watch` tells when to ask again."""
         log = self.log
-        if self.remote_log is not None and 0 <= offset < max(log.start_offset, min(log.lost_head_end, log.copied_end)):
+        if self.remote_log is not None and self._is_in_store(offset):
             return self.remote_log.read(offset, max_bytes, at_least_one=at_least_one)
-        if log.start_offset <= offset < log.lost_head_end:
+        if log.start_offset <= offset < self.lost_head_end:
             if offset < self.local_start_offset:
                 raise OffsetOutOfRangeError(offset, log.lost_head_end, log.end_offset)
             return NOTHING
@@ -559,7 +574,7 @@ class Partition:
 
     def aborted_transactions(self, first: int, last: int) -> list[tuple[int, int]]:
         """See :meth:`PartitionLog.aborted_transactions`. The records from ``first`` on were read just now."""
-        if self.remote_log is not None and first < self.log.first_stored_offset:
+        if self.remote_log is not None and self._is_in_store(first):
             return self.remote_log.aborted_transactions(first, last)
         return self.log.aborted_transactions(first, last)
 

@@ -123,6 +123,7 @@ class TierLeader:
         if term is None or "list" in self._running or not self._may_change(term):
             return
         await self._run("expire", "retention is delayed", partial(self._expire, term))
+        self._report_lost_head()
         jobs = (
             ("describe", "a restore may lack settings or deletions", self._describe, self._unwritten(term)),
             ("delete", "deleted records stay in the store for now", self._delete, term.garbage or term.garbage_marks),
@@ -154,6 +155,16 @@ class TierLeader:
     def _report(self, name: str, problem: str) -> None:
         self.problems[name] = problem
         self.tier.warn(problem)
+
+    def _report_lost_head(self) -> None:
+        first, end = self.partition.log.copied_end, self.partition.lost_head_end
+        self.problems.pop("head", None)
+        if first < end and self.partition.gives_up_head:
+            self._report(
+                "head",
+                f"consumers and copies wait for offsets {first} to {end - 1}, which only a stopped replica may have. "
+                "Start its broker, or reassign the partition without it to accept the loss",
+            )
 
     def _leads(self, epoch: int) -> bool:
         return not self.tier.is_closed and self.partition.is_leader and self.partition.leader_epoch == epoch
@@ -425,7 +436,7 @@ class TierLeader:
     def _next_segment(self) -> tuple[Segment, int] | None:
         """The oldest closed segment with records that are not in the store, and its end."""
         partition_log = self.partition.log
-        if partition_log.copied_end < partition_log.lost_head_end:
+        if partition_log.copied_end < self.partition.lost_head_end:
             # Another replica may still copy the records that this one has lost.
             return None
         for segment, following in pairwise(partition_log.segments):
@@ -441,6 +452,8 @@ class TierLeader:
         partition_log = self.partition.log
         found = segment.find(max(segment.base_offset, partition_log.copied_end))
         start, first_offset = found[:2] if found else (0, segment.base_offset)
+        # A gap before the first batch belongs to the copy. Otherwise the store would never count as complete up to it.
+        first_offset = min(first_offset, partition_log.copied_end)
         aborted = []
         for each in partition_log.segments:
             if each.base_offset < segment.base_offset or not each.has_aborted:

@@ -134,8 +134,7 @@ class Tier:
 
     @property
     def _first_local_offset(self) -> int:
-        partition_log = self.partition.log
-        return max(partition_log.start_offset, partition_log.lost_head_end)
+        return max(self.partition.log.start_offset, self.partition.lost_head_end)
 
     @property
     def _is_all_local(self) -> bool:
@@ -287,6 +286,9 @@ class Tier:
             if self._listing is not None or not self._is_listed(_LISTED_AGAIN_MS if self._is_doubted else 0):
                 self._is_doubted = True
                 return AWAITED
+            if self.partition.is_leader and self.extent.generation is not None and offset >= self.extent.end:
+                # It was never stored, so the leader's next round records a gap.
+                return AWAITED
             raise StoreError(
                 "the store does not have it. To go on, delete all before the next records: `corral topic trim"
                 f" {self.partition.topic} --partition {self.partition.index} --before OFFSET -b HOST:PORT`"
@@ -418,6 +420,9 @@ class Tier:
                 found.append((each.producer_id, each.first_offset))
             if each.last_stable_offset > last:
                 break
+        if last >= segment.end_offset:
+            # The segment ends with a gap, and the read has gone on behind it.
+            found = list(dict.fromkeys([*found, *self.partition.aborted_transactions(segment.end_offset, last)]))
         return found
 
     async def find_since(self, timestamp: int) -> TimestampAndOffset | None:

@@ -1,15 +1,20 @@
-"""A leader has lost its oldest files. The store has only some of their records, and the other replica is away."""
+"""A leader has lost records that the store does not have yet."""
 
 import asyncio
+import shutil
+import time
 from contextlib import asynccontextmanager
 
 import pytest
 
+from corral.kafka.log.results import Origin
+from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.topics import (
     AlterPartitionReassignmentsRequest,
     ReassignablePartition,
     ReassignableTopic,
 )
+from tests.support.kafka.record_batches import from_producer, marker
 from tests.support.kafka.running_broker import values_of
 from tests.support.kafka.tiered_broker import look_up
 from tests.support.kafka.tiered_cluster import between, rounds, tiered_cluster
@@ -20,26 +25,56 @@ pytestmark = [pytest.mark.virtual_time, pytest.mark.usefixtures("store")]
 KEPT = {"local_retention_ms": -2, "min_insync_replicas": 1, "unclean_leader_election_enable": "true"}
 
 
+async def configure(live, *, copies):
+    await rounds()
+    await live.configure(**KEPT, remote_log_copy_disable=str(not copies).lower())
+    await rounds()
+
+
+async def write_aborted(live):
+    """A record of producer 7 and its marker, which fill a segment."""
+    leader = await live.leader()
+    leader.append(bytearray(from_producer(0, bytes(700), in_transaction=True)), 0)
+    leader.append(bytearray(marker(commit=False)), 0, Origin.COORDINATOR)
+
+
+def remove_segments(live, *offsets):
+    for offset in offsets:
+        for path in live.cluster.directory.glob(f"logs-1/t-0/{offset:020}.*"):
+            path.unlink()
+
+
+async def lead_with_copy(live):
+    """Broker 3 copies the log of broker 1 to an empty disk, and takes over."""
+    await live.cluster.start(3)
+    leader = await live.leader()
+    await until(lambda: 3 in leader.isr)
+    await rounds()
+    await live.restart()
+    await rounds()
+    assert (await live.leader()).leader == 3
+
+
 @asynccontextmanager
-async def without_head(directory):
-    """The store has offsets 0 and 1, and broker 1 leads with 4 to 8. Only broker 2 has the two between."""
-    async with tiered_cluster(directory / "live", 2) as live:
+async def without_head(directory, *, is_copy):
+    """The store has offsets 0 and 1, and the leader 4 to 8. Only broker 2, which is away, has the two between."""
+    async with tiered_cluster(directory / "live", 3) as live:
         await live.create()
-        await live.configure(**KEPT)
-        await rounds()
-        await live.write(3)
-        await rounds()
-        await live.configure(**KEPT, remote_log_copy_disable="true")
-        await rounds()
+        await configure(live, copies=True)
+        await write_aborted(live)
+        await live.write(1)
+        await configure(live, copies=False)
         await live.write(6)
-        for broker_id in (2, 1):
+        live.model = await live.read()
+        for broker_id in (3, 2, 1):
             await live.cluster.stop(broker_id)
-        for offset in (0, 2):
-            for path in live.cluster.directory.glob(f"logs-1/t-0/{offset:020}.*"):
-                path.unlink()
+        remove_segments(live, 0, 2)
+        shutil.rmtree(live.cluster.directory / "logs-3")
         await live.cluster.start(1)
         leader = await live.leader()
         await until(lambda: leader.gives_up_head and leader.log.copied_end == 2)
+        if is_copy:
+            await lead_with_copy(live)
         yield live
 
 
@@ -48,27 +83,65 @@ async def stored_offsets(live):
     return [each.first_offset for each in contents.segments]
 
 
-async def test_consumers_get_what_the_store_has_and_skip_nothing(tmp_path, caplog):
-    async with without_head(tmp_path) as live, await live.connect() as client:
-        assert [await look_up(client, time) for time in (-2, 1)] == [(0, 0)] * 2
+async def aborted_from(live, offset):
+    async with await live.connect() as client:
+        fetched = await client.fetch("t", offset, max_wait_ms=5000, isolation_level=1)
+    return [(each.producer_id, each.first_offset) for each in fetched.aborted_transactions]
+
+
+@pytest.mark.parametrize("is_copy", [False, True], ids=["own", "copied"])
+async def test_consumers_get_what_the_store_has_and_skip_nothing(tmp_path, is_copy):
+    before_writes = int(time.time() * 1000) - 60_000
+    async with without_head(tmp_path, is_copy=is_copy) as live, await live.connect() as client:
+        assert [await look_up(client, each) for each in (-2, 0)] == [(0, 0)] * 2
+        assert await look_up(client, before_writes) == (ErrorCode.OFFSET_NOT_AVAILABLE, -1)
         for offset, end in ((0, 2), (2, 2), (4, 6)):
             fetched = await client.fetch("t", offset, max_wait_ms=500)
             assert (fetched.error_code, dict(values_of(fetched))) == (0, between(live.model, offset, end))
-        assert "reassign the partition without it" in caplog.text
-
-
-@pytest.mark.parametrize("returns", [True, False], ids=["returns", "removed"])
-async def test_copies_wait_for_the_other_replica(tmp_path, returns):
-    async with without_head(tmp_path) as live:
-        await live.configure(**KEPT)
+        assert await aborted_from(live, 0) == [(7, 0)]
         await rounds()
+        assert "consumers and copies wait for offsets 2 to 3" in await live.problems()
+
+
+@pytest.mark.parametrize("is_copy", [False, True], ids=["own", "copied"])
+@pytest.mark.parametrize("returns", [True, False], ids=["returns", "removed"])
+async def test_copies_wait_for_the_other_replica(tmp_path, returns, is_copy):
+    async with without_head(tmp_path, is_copy=is_copy) as live:
+        await configure(live, copies=True)
         assert await stored_offsets(live) == [0]
         if returns:
             await live.cluster.start(2)
         else:
-            topic = ReassignableTopic(name="t", partitions=[ReassignablePartition(replicas=[1])])
+            replicas = [(await live.leader()).leader]
+            topic = ReassignableTopic(name="t", partitions=[ReassignablePartition(replicas=replicas)])
             await live.cluster.ask_controller(AlterPartitionReassignmentsRequest(topics=[topic]), 0)
             del live.model[2], live.model[3]
+            assert await live.read() == live.model
         await asyncio.sleep(60)
         assert await stored_offsets(live) == ([0, 2, 4, 6] if returns else [0, 4, 6])
-        assert await live.read() == live.model
+        assert (await live.read(), await aborted_from(live, 0), await live.problems()) == (live.model, [(7, 0)], "")
+
+
+@pytest.mark.parametrize("is_file_gone", [True, False], ids=["segment", "first-batch"])
+async def test_a_log_with_a_gap_is_stored_once_and_hides_its_aborted_records(tmp_path, is_file_gone):
+    async with tiered_cluster(tmp_path / "live") as live:
+        await live.create()
+        await configure(live, copies=False)
+        await live.write(4)
+        await write_aborted(live)
+        await live.write(1)
+        records = await live.read()
+        await live.cluster.stop(1)
+        del records[2]
+        if is_file_gone:
+            remove_segments(live, 2)
+            del records[3]
+        else:
+            path = live.cluster.directory / f"logs-1/t-0/{2:020}.log"
+            path.write_bytes(path.read_bytes()[path.stat().st_size // 2 :])
+        await live.cluster.start(1)
+        await live.configure()
+        await live.offload()
+        assert await stored_offsets(live) == ([0, 4] if is_file_gone else [0, 2, 4])
+        assert await live.read() == records
+        assert await aborted_from(live, 2) == ([(7, 4)] if is_file_gone else [])

@@ -362,8 +362,12 @@ class _Search:
         except (StorageError, OSError, MemoryError) as error:
             log.warning("cannot look up an offset of %r: %s", self.partition, error)
             return self._error(self.replica_error() or ErrorCode.KAFKA_STORAGE_ERROR)
-        code = self.replica_error()
-        return self._error(code) if code else self._result(found or _NOT_FOUND)
+        if code := self.replica_error():
+            return self._error(code)
+        if found is not None and self.partition.local_start_offset < found.offset <= self.partition.lost_head_end:
+            # The right record may be in the lost head, for which consumers still wait.
+            return self._not_available()
+        return self._result(found or _NOT_FOUND)
 
     def _timestamp(self) -> int:
         is_largest = self.wanted.timestamp == Time.LARGEST and not self.replica_error()

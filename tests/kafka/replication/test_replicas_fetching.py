@@ -385,6 +385,9 @@ def test_consumers_are_sent_to_the_replica_in_their_rack(cluster: ReplicaCluster
     cluster.cut = {frozenset((1, 2))}
     write(cluster, 1, b"b")
     assert cluster.brokers[1].fetch(2, rack_id="rack 2")[0].preferred_read_replica == -1
+    # It may be a copy of a log without its head.
+    log_of(cluster, 1).lost_head_end = 1
+    assert cluster.brokers[1].fetch(0, rack_id="rack 2")[0].preferred_read_replica == -1
 
 
 def test_a_follower_serves_consumers_up_to_its_high_watermark(cluster: ReplicaCluster) -> None:

@@ -50,7 +50,7 @@ class IncompleteLeaders:
         self._stuck.discard(partition)
         if (task := self._tasks.pop(partition, None)) is not None:
             task.cancel()
-        partition.head_gap_end = 0
+        partition.head_gap_end, partition.has_final_gaps = 0, len(partition.replicas) == 1
         if self._is_closed or not (partition.log.lost_head_end or accepted_gaps(partition.log)):
             return
         partition.gives_up_head = False
@@ -95,6 +95,7 @@ class IncompleteLeaders:
             if better := [(broker, offset) for broker, offset in offsets.items() if offset is not None]:
                 await self._hand_over(partition, *better[0])
             elif len(found) == len(others):
+                partition.has_final_gaps = True
                 return
             await asyncio.sleep(backoff.next())
 
@@ -115,6 +116,14 @@ class IncompleteLeaders:
                 partition.gives_up_head = True
                 partition.beginning_changed()
             await asyncio.sleep(backoff.next())
+
+
+def awaited_offsets(partition: Partition, start: int) -> range | None:
+    """The first offsets from ``start`` on that a leader has lost, and that another replica may still have."""
+    lost = [(0, partition.lost_head_end)]
+    if not partition.has_final_gaps:
+        lost += accepted_gaps(partition.log)
+    return next(filter(None, (range(max(first, start), end) for first, end in lost)), None)
 
 
 def _head_gap_end(partition: Partition) -> int:

@@ -80,6 +80,7 @@ class Partition:
         "_watchers",
         "followers",
         "gives_up_head",
+        "has_final_gaps",
         "has_resigned",
         "head_gap_end",
         "index",
@@ -118,6 +119,8 @@ class Partition:
         """Whether the controller has named this replica in the ELR during this leader epoch."""
         self.gives_up_head = False
         """Whether no running replica has the lost head. See :attr:`local_start_offset`."""
+        self.has_final_gaps = False
+        """Whether this leader knows that no other replica can fill the gaps of its log."""
         self.head_gap_end = 0
         """The first batch of a leader with tiered storage whose log begins with a gap, else 0."""
         self.recopies = 0

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 from corral.kafka.log.files import OFFSET_INDEX, PRODUCER_SNAPSHOT, TIME_INDEX, TRANSACTION_INDEX, file_name
 from corral.kafka.log.producer_state import transaction_index
 from corral.kafka.log.retention import newest_ms
+from corral.kafka.replication.incomplete_leaders import awaited_offsets
 from corral.kafka.tiers import znodes
 from corral.kafka.tiers.contents import (
     DESCRIPTION,
@@ -123,7 +124,7 @@ class TierLeader:
         if term is None or "list" in self._running or not self._may_change(term):
             return
         await self._run("expire", "retention is delayed", partial(self._expire, term))
-        self._report_lost_head()
+        self._report_awaited()
         jobs = (
             ("describe", "a restore may lack settings or deletions", self._describe, self._unwritten(term)),
             ("delete", "deleted records stay in the store for now", self._delete, term.garbage or term.garbage_marks),
@@ -156,14 +157,13 @@ class TierLeader:
         self.problems[name] = problem
         self.tier.warn(problem)
 
-    def _report_lost_head(self) -> None:
-        first, end = self.partition.log.copied_end, self.partition.lost_head_end
-        self.problems.pop("head", None)
-        if first < end and self.partition.gives_up_head:
+    def _report_awaited(self) -> None:
+        self.problems.pop("awaited", None)
+        if awaited := awaited_offsets(self.partition, self.partition.log.copied_end):
             self._report(
-                "head",
-                f"consumers and copies wait for offsets {first} to {end - 1}, which only a stopped replica may have. "
-                "Start its broker, or reassign the partition without it to accept the loss",
+                "awaited",
+                f"copies wait for offsets {awaited[0]} to {awaited[-1]}, which only another replica may have. If its "
+                "broker is stopped, start it, or reassign the partition without it to accept the loss",
             )
 
     def _leads(self, epoch: int) -> bool:
@@ -385,7 +385,7 @@ class TierLeader:
                     return
 
     async def _copy_next(self, term: _Term) -> bool:
-        """Copy the oldest segment that is not in the store. False if none is due."""
+        """Copy the oldest segment that is not in the store. False if none is due, or the copy does not count."""
         context, partition_log = self._context, self.partition.log
         found = self._next_segment()
         if found is None:
@@ -431,17 +431,16 @@ class TierLeader:
         term.segments.add(stored)
         self.tier.add(stored)
         await self._record(term)
-        return True
+        return partition_log.copied_end >= end_offset
 
     def _next_segment(self) -> tuple[Segment, int] | None:
         """The oldest closed segment with records that are not in the store, and its end."""
         partition_log = self.partition.log
-        if partition_log.copied_end < self.partition.lost_head_end:
-            # Another replica may still copy the records that this one has lost.
-            return None
+        # A copy counts for all offsets up to its end. A replica that returns with lost ones would then delete them.
+        awaited = awaited_offsets(self.partition, partition_log.copied_end)
         for segment, following in pairwise(partition_log.segments):
             end = following.base_offset
-            if end > partition_log.last_stable_offset:
+            if end > partition_log.last_stable_offset or (awaited and end > awaited.start):
                 return None
             if end > partition_log.copied_end and segment.size:
                 return segment, end
@@ -466,7 +465,7 @@ class TierLeader:
             segment.file(),
             start,
             segment.size,
-            max(first_offset, segment.base_offset),
+            max(first_offset, partition_log.first_stored_offset),
             segment.base_offset,
             largest_timestamp,
             segment.path(OFFSET_INDEX),

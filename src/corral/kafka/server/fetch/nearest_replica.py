@@ -17,6 +17,9 @@ def find_nearer_replica(
     followers = partition.followers
     if followers is None or not replicas.tells_followers:
         return -1
+    if offset < partition.lost_head_end:
+        # A follower that has copied this log would skip those offsets.
+        return -1
     brokers = metadata.brokers
     own = brokers.get(replicas.broker_id)
     if own is not None and own.rack == rack:

@@ -364,7 +364,8 @@ class _Search:
             return self._error(self.replica_error() or ErrorCode.KAFKA_STORAGE_ERROR)
         if code := self.replica_error():
             return self._error(code)
-        if found is not None and self.partition.local_start_offset < found.offset <= self.partition.lost_head_end:
+        searched_end = upper_offset if found is None else found.offset
+        if self.partition.local_start_offset < searched_end <= self.partition.lost_head_end:
             # The right record may be in the lost head, for which consumers still wait.
             return self._not_available()
         return self._result(found or _NOT_FOUND)

@@ -20,7 +20,7 @@ from tests.support.kafka.tiered_broker import look_up
 from tests.support.kafka.tiered_cluster import between, rounds, tiered_cluster
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.virtual_time, pytest.mark.usefixtures("store")]
+pytestmark = [pytest.mark.virtual_time, pytest.mark.slow, pytest.mark.usefixtures("store")]
 
 KEPT = {"local_retention_ms": -2, "min_insync_replicas": 1, "unclean_leader_election_enable": "true"}
 
@@ -100,7 +100,7 @@ async def test_consumers_get_what_the_store_has_and_skip_nothing(tmp_path, is_co
             assert (fetched.error_code, dict(values_of(fetched))) == (0, between(live.model, offset, end))
         assert await aborted_from(live, 0) == [(7, 0)]
         await rounds()
-        assert "consumers and copies wait for offsets 2 to 3" in await live.problems()
+        assert "copies wait for offsets 2 to 3" in await live.problems()
 
 
 @pytest.mark.parametrize("is_copy", [False, True], ids=["own", "copied"])
@@ -122,26 +122,35 @@ async def test_copies_wait_for_the_other_replica(tmp_path, returns, is_copy):
         assert (await live.read(), await aborted_from(live, 0), await live.problems()) == (live.model, [(7, 0)], "")
 
 
-@pytest.mark.parametrize("is_file_gone", [True, False], ids=["segment", "first-batch"])
-async def test_a_log_with_a_gap_is_stored_once_and_hides_its_aborted_records(tmp_path, is_file_gone):
-    async with tiered_cluster(tmp_path / "live") as live:
+@pytest.mark.parametrize("other", ["none", "returns", "has-the-gap"])
+@pytest.mark.parametrize("loss", ["file", "content", "first-batch"])
+async def test_a_gap_is_stored_only_if_no_replica_can_fill_it(tmp_path, loss, other):
+    async with tiered_cluster(tmp_path / "live", 1 if other == "none" else 2) as live:
         await live.create()
         await configure(live, copies=False)
         await live.write(4)
         await write_aborted(live)
         await live.write(1)
         records = await live.read()
-        await live.cluster.stop(1)
-        del records[2]
-        if is_file_gone:
-            remove_segments(live, 2)
-            del records[3]
-        else:
-            path = live.cluster.directory / f"logs-1/t-0/{2:020}.log"
-            path.write_bytes(path.read_bytes()[path.stat().st_size // 2 :])
+        for broker_id in sorted(live.cluster.brokers, reverse=True):
+            await live.cluster.stop(broker_id)
+        for broker_id in (1, 2) if other == "has-the-gap" else (1,):
+            path = live.cluster.directory / f"logs-{broker_id}/t-0/{2:020}.log"
+            if loss == "file":
+                path.unlink()
+            else:
+                path.write_bytes(b"" if loss == "content" else path.read_bytes()[path.stat().st_size // 2 :])
         await live.cluster.start(1)
-        await live.configure()
+        await live.configure(**KEPT | {"local_retention_ms": 1})
+        if other != "none":
+            await asyncio.sleep(60)
+            assert "copies wait for offsets 2 to" in await live.problems()
+            await live.cluster.start(2)
+        await asyncio.sleep(60)
         await live.offload()
-        assert await stored_offsets(live) == ([0, 4] if is_file_gone else [0, 2, 4])
-        assert await live.read() == records
-        assert await aborted_from(live, 2) == ([(7, 4)] if is_file_gone else [])
+
+        lost = () if other == "returns" else (2,) if loss == "first-batch" else (2, 3)
+        assert await live.read() == {offset: value for offset, value in records.items() if offset not in lost}
+        assert await aborted_from(live, 2) == ([(7, 4)] if 3 in lost else [])
+        stored = await stored_offsets(live)
+        assert (len(stored), await live.problems()) == (len(set(stored)), "")

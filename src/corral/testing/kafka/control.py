@@ -123,7 +123,8 @@ async def _committed_records(partition: Partition) -> list[StoredRecord]:
         if part.file is None:
             break
         data, first = part.file.read(part.position, part.size), offset
-        transactions = AbortedTransactions(partition.aborted_transactions(first, end))
+        read_end = end if part.end_offset is None else min(part.end_offset, end)
+        transactions = AbortedTransactions(partition.aborted_transactions(first, read_end - 1))
         for start, header in whole_batches(data):
             batch, offset = data[start : start + header.size], header.last_offset + 1
             found += (

@@ -2,10 +2,14 @@
 
 A folder can have the segments of several clusters: each writes its own generation. From the offset of a restore on,
 two clusters have different records, so each one counts the segments of the other only up to there.
+
+The segments of one log can overlap, too. Two leaders may have copied the same records and divided them at other
+offsets, and release 0.3.0 could upload one segment any number of times.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -155,6 +159,27 @@ def missing_ranges(segments: Iterable[StoredSegment], start: int, end: int) -> I
 def copied_end(segments: Iterable[StoredSegment], start: int) -> int:
     """The first offset from ``start`` on that the store lacks."""
     return next(missing_ranges(segments, start, _UNLIMITED))[0]
+
+
+def find_segment(segments: Sequence[StoredSegment], offset: int) -> StoredSegment | None:
+    """The last of these sorted segments from which an offset can be read."""
+    for index in reversed(range(bisect_right(segments, offset, key=lambda each: each.first_offset))):
+        if segments[index].end_offset > offset and not segments[index].is_lost:
+            return segments[index]
+    return None
+
+
+def retained_start(segments: Sequence[StoredSegment], local_start: int, size: int) -> int:
+    """The offset from which these sorted segments have at least ``size`` bytes before ``local_start``, or else 0.
+
+    A segment that overlaps a counted one adds nothing, so that no record counts twice.
+    """
+    start = local_start
+    for segment in reversed(segments):
+        if size > 0 and segment.end_offset <= start:
+            start = segment.first_offset
+            size -= segment.size
+    return start if size <= 0 else 0
 
 
 def advanced(extent: Extent, segments: Sequence[StoredSegment], local_start: int) -> Extent:

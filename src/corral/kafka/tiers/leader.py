@@ -36,7 +36,7 @@ from corral.kafka.tiers.contents import (
 from corral.kafka.tiers.copy_lag import is_due
 from corral.kafka.tiers.copying import SegmentFiles, copy_segment
 from corral.kafka.tiers.deletions import deletion_path
-from corral.kafka.tiers.extent import Extent, advanced, copied_end, reconciled, view_of
+from corral.kafka.tiers.extent import Extent, advanced, copied_end, reconciled, retained_start, view_of
 from corral.kafka.tiers.generations import generation_of, is_branch, may_change, owner_generation
 from corral.kafka.tiers.heartbeat import UnconfirmedError
 from corral.kafka.tiers.ownership import Claim, FencedError
@@ -487,14 +487,15 @@ class TierLeader:
         def is_old(segment: StoredSegment) -> bool:
             return config.retention_ms >= 0 and now_ms - segment.newest_ms > config.retention_ms
 
-        excess = self.tier.size + partition_log.size - config.retention_bytes if config.retention_bytes >= 0 else -1
+        excess_end = 0
+        if config.retention_bytes >= 0:
+            # What is on this broker, too, is counted there.
+            remote_bytes = config.retention_bytes - partition_log.size
+            excess_end = retained_start(self.tier.segments, partition_log.first_stored_offset, remote_bytes)
         start = self.tier.extent.start
         for segment in self.tier.segments:
-            # What is on this broker, too, is counted there.
-            is_excess = excess >= segment.size and segment.end_offset <= partition_log.first_stored_offset
-            if not (is_excess or is_old(segment)):
+            if segment.end_offset > excess_end and not is_old(segment):
                 break
-            excess -= segment.size
             start = max(start, segment.end_offset)
         if start > self.tier.extent.start or partition_log.start_offset > self.tier.extent.end:
             await self._record(term, start)

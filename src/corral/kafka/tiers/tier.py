@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from bisect import bisect_left, bisect_right, insort
+from bisect import bisect_left, insort
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -26,7 +26,7 @@ from corral.kafka.tiers.contents import (
     read_names,
     topic_folder,
 )
-from corral.kafka.tiers.extent import Extent, View, missing_ranges, reconciled, view_of
+from corral.kafka.tiers.extent import Extent, View, find_segment, missing_ranges, reconciled, view_of
 from corral.kafka.tiers.ownership import UNKNOWN_OWNER, record_claim
 from corral.kafka.tiers.stores import StoreError
 from corral.system.errors import StorageError
@@ -115,12 +115,6 @@ class Tier:
 
     def __repr__(self) -> str:
         return f"<Tier {self.folder}>"
-
-    @property
-    def size(self) -> int:
-        """Bytes of the records that are only in the store."""
-        first = self.partition.log.first_stored_offset
-        return sum(each.size for each in self.segments if each.end_offset <= first)
 
     @property
     def end_offset(self) -> int:
@@ -278,7 +272,7 @@ class Tier:
             return AWAITED
         if offset < self.start_offset:
             raise OffsetOutOfRangeError(offset, self.start_offset, self.partition.log.end_offset)
-        segment = self._find(offset)
+        segment = find_segment(self.segments, offset)
         if segment is None:
             if (following := self.extent.skip_gaps(offset, self.segments)) > offset:
                 return self._read_from(following, max_bytes, at_least_one=at_least_one)
@@ -336,15 +330,6 @@ class Tier:
             raise self._error[0]
         self._ask_for_list()
         return False
-
-    def _find(self, offset: int) -> StoredSegment | None:
-        """The segment that has an offset."""
-        following = bisect_right(self.segments, offset, key=lambda each: each.first_offset)
-        # Two leaders may have copied the same records, and divided them at other offsets.
-        for segment in reversed(self.segments[max(following - 4, 0) : following]):
-            if segment.end_offset > offset and not segment.is_lost:
-                return segment
-        return None
 
     def _read_ahead(self, name: str, description: Description, number: int) -> None:
         """Ask for the next piece now, because consumers read on."""
@@ -407,7 +392,7 @@ class Tier:
         """See :class:`~corral.kafka.replication.partition.RemoteLog`."""
         if (following := self.extent.skip_gaps(offset, self.segments)) > offset:
             return self.partition.aborted_transactions(following, last)
-        segment = self._find(offset)
+        segment = find_segment(self.segments, offset)
         if segment is None:
             return []
         description = self.context.downloads.description(self.folder + segment.name, lambda: None)
@@ -467,7 +452,7 @@ class Tier:
         if self._is_all_local:
             return None
         start = self.start_offset
-        segment = self._find(start)
+        segment = find_segment(self.segments, start)
         if segment is None:
             # It is lost. The consumer has to get the error there, and not skip it.
             return TimestampAndOffset(-1, start, -1)

@@ -154,3 +154,23 @@ async def test_a_gap_is_stored_only_if_no_replica_can_fill_it(tmp_path, loss, ot
         assert await aborted_from(live, 2) == ([(7, 4)] if 3 in lost else [])
         stored = await stored_offsets(live)
         assert (len(stored), await live.problems()) == (len(set(stored)), "")
+
+
+async def test_repeated_copies_count_once_for_retention(tmp_path, store):
+    """Release 0.3.0 uploaded the segment after a gap again and again."""
+    async with tiered_cluster(tmp_path / "live") as live:
+        await live.create()
+        await live.offload(9)
+        repeated = (await live.leader()).remote_log.segments[2]
+        for name in store.names(repeated.name):
+            for number in range(20):
+                token = repeated.token[:4] + f"{number:02x}" + repeated.token[6:]
+                store.content[name.replace(repeated.token, token)] = store.content[name]
+        await live.restart()
+        await rounds()
+        assert (await stored_offsets(live)).count(4) >= 20
+        for kept, start in ((5, 0), (2, 4), (1, 6)):
+            await live.configure(retention_bytes=kept * repeated.size)
+            await rounds()
+            assert await live.read() == between(live.model, start)
+        assert await stored_offsets(live) == [6]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import tempfile
 from collections import OrderedDict
+from contextlib import suppress
 from itertools import islice
 from typing import TYPE_CHECKING, Final, TypeAlias
 
@@ -23,7 +24,7 @@ if TYPE_CHECKING:
     from corral.kafka.tiers.settings import TierSettings
     from corral.kafka.tiers.stores import Store
     from corral.kafka.tiers.threads import Threads
-    from corral.system.clock import Clock
+    from corral.system.host import Machine
 
 _ERROR_MS: Final = 500
 """How long an error is the answer before the store is asked again. Clients try again at once."""
@@ -31,6 +32,8 @@ _ENTRY_BYTES: Final = 300
 """Memory of one piece in a description."""
 _DESCRIPTION_BYTES: Final = 2 << 20
 """Descriptions up to this total stay, however small the cache is: a piece cannot be read without its description."""
+_DISK_SHARE: Final = 4
+"""The cache takes at most this part of the space that the logs leave free."""
 _IDLE_MS: Final = 10_000
 """A piece keeps its room until it is read to its end, or no client has asked for it for this long."""
 _RESERVED_MAX_MS: Final = 60_000
@@ -76,11 +79,14 @@ class _Reservations:
         if key in self.held:
             self.held[key] = *self.held[key][:2], now_ms
 
+    def expire(self, now_ms: int) -> None:
+        for key, (_, admitted_ms, asked_ms) in tuple(self.held.items()):
+            if now_ms - asked_ms > _IDLE_MS or now_ms - admitted_ms > _RESERVED_MAX_MS:
+                del self.held[key]
+
     def admit(self, key: Key, size: int, limits: tuple[int, int], now_ms: int, *, is_needed: bool) -> bool:
         """``limits`` are bytes and files. A piece that is only read ahead leaves half of them to others."""
-        for other, (_, admitted_ms, asked_ms) in tuple(self.held.items()):
-            if now_ms - asked_ms > _IDLE_MS or now_ms - admitted_ms > _RESERVED_MAX_MS:
-                del self.held[other]
+        self.expire(now_ms)
         size_max, files_max = limits if is_needed else (limits[0] // 2, limits[1] // 2)
         sizes = [held[0] for held in self.held.values()]
         for other, (other_size, asked_ms) in tuple(islice(self._queue.items(), files_max)):
@@ -102,12 +108,15 @@ class _Reservations:
 class Downloads:
     """Each thing is read once, however many clients ask for it, and kept while there is room."""
 
-    def __init__(self, store: Store, threads: Threads, directory: Path, settings: TierSettings, clock: Clock) -> None:
+    def __init__(
+        self, store: Store, threads: Threads, directory: Path, settings: TierSettings, machine: Machine
+    ) -> None:
         self._store = store
         self._threads = threads
         self._directory = directory
         self._settings = settings
-        self._clock = clock
+        self._clock = machine.clock
+        self._filesystem = machine.filesystem
         self._rate = Rate(
             settings.remote_log_manager_fetch_quota_window_num,
             settings.remote_log_manager_fetch_quota_window_size_seconds * 1000,
@@ -155,8 +164,20 @@ class Downloads:
         """A client has read a piece to its end, so another piece may replace it."""
         self._reservations.held.pop((name, number), None)
 
+    def shrink(self) -> None:
+        """Give space back to logs that have grown since the last download."""
+        if self._files:
+            self._reservations.expire(self._clock.monotonic_ms())
+            self._evict()
+
     def _limits(self) -> tuple[int, int]:
-        return self._settings.remote_log_index_file_cache_total_size_bytes, descriptor_limit() // 32
+        size_max = self._settings.remote_log_index_file_cache_total_size_bytes
+        # If the disk has failed, the next download says so.
+        with suppress(OSError):
+            free_bytes, total = self._filesystem.space(self._directory)
+            if total:
+                size_max = min(size_max, (self._size + free_bytes) // _DISK_SHARE)
+        return size_max, descriptor_limit() // 32
 
     def _reserve(self, name: str, description: Description, number: int, *, is_needed: bool) -> bool:
         key, now_ms = (name, number), self._clock.monotonic_ms()
@@ -208,6 +229,7 @@ class Downloads:
             self.failures += 1
             self.release(*key)
             self._errors[key] = error, now_ms + _ERROR_MS
+            self.shrink()
             return
         item = running.result()
         self._items[key] = item
@@ -219,7 +241,7 @@ class Downloads:
         self._description_bytes += size if isinstance(item, Description) else 0
         self._evict(key)
 
-    def _evict(self, newest: Key) -> None:
+    def _evict(self, newest: Key | None = None) -> None:
         def may_go(key: Key) -> bool:
             is_needed = self._description_bytes <= _DESCRIPTION_BYTES if key[1] < 0 else key in self._reservations.held
             return key != newest and not is_needed

@@ -48,6 +48,7 @@ log = logging.getLogger(__name__)
 
 _USE: Final = "use the store"
 _DELETE: Final = "delete in the store"
+_SPACE_CHECK_S: Final = 1.0
 _PARTITIONS_AT_ONCE: Final = 50
 """Partitions that are checked in one turn of the event loop."""
 
@@ -76,7 +77,7 @@ class Tiers:
         """One more than the copies at a time, so that long copies do not hold up deletions."""
         self._readers = Threads(machine, loop, "reads of remote segments", settings.remote_log_reader_threads)
         self._heartbeat_thread = Threads(machine, loop, "heartbeats in the store", 1)
-        self._downloads = Downloads(self._store, self._readers, directory, settings, machine.clock)
+        self._downloads = Downloads(self._store, self._readers, directory, settings, machine)
         self.settings = settings
         self._limited_log = limited_log
         self._describe_topic = describe_topic
@@ -125,6 +126,7 @@ class Tiers:
         store.is_marked = self._is_marker_noted = await zookeeper.exists(MARKER_SEEN) is not None
         await self._try(_USE, self._heartbeat.load())
         period_ms = self._heartbeat.period_ms
+        self._begin(self._shrink_cache())
         self._begin(self._repeat(_USE, period_ms, self._heartbeat.renew))
         self._begin(self._repeat(_DELETE, period_ms, self._deletions.resume))
         self._begin(self._repeat("publish problems of the store", period_ms, self._publish_problems))
@@ -171,6 +173,11 @@ class Tiers:
                 await asyncio.sleep(period_ms / 1000)
             else:
                 await asyncio.sleep(backoff.next())
+
+    async def _shrink_cache(self) -> None:
+        while True:
+            await asyncio.sleep(_SPACE_CHECK_S)
+            self._downloads.shrink()
 
     async def _note_marker(self) -> None:
         """Note in the cluster that its store has a marker. If that fails, the next job does it."""

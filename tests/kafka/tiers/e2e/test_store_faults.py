@@ -8,9 +8,11 @@ import pytest
 from corral.kafka.admin.cluster import describe_cluster
 from corral.kafka.client.client import KafkaClient
 from corral.kafka.client.properties import ClientProperties
+from corral.kafka.tiers.downloads import PieceFile
 from corral.kafka.tiers.heartbeat import SILENT_PERIODS
 from corral.kafka.tiers.marker import MARKER, write_marker
 from corral.ops.doctor.tiers import check_store_access
+from corral.system.disk.filesystem import FileSystem
 from tests.support.kafka.faulty_store import PARTLY_DONE, REFUSED, RESPONSE_LOST
 from tests.support.kafka.running_broker import values_of
 from tests.support.kafka.tiered_broker import look_up
@@ -261,3 +263,28 @@ async def test_many_partitions_are_restored_and_read_through_a_small_cache(tmp_p
                 offsets[index] += len(values_of(fetched))
         assert set(offsets.values()) == {4}
         assert [store.reads[name] for name in store.names(".log")] == [1] * 12
+
+
+@pytest.mark.usefixtures("store")
+async def test_the_cache_leaves_the_disk_to_the_logs(tmp_path, monkeypatch):
+    open_bytes, left_by_logs = [0], 12_000
+
+    class CountedPiece(PieceFile):
+        def __init__(self, directory, data):
+            super().__init__(directory, data)
+            open_bytes.append(open_bytes[-1] + self.size)
+
+        def __del__(self):
+            super().__del__()
+            open_bytes.append(open_bytes[-1] - self.size)
+
+    async with tiered_cluster(tmp_path / "a", log_dir_reserve_bytes=0) as cluster:
+        await cluster.create()
+        await cluster.offload(31)
+        monkeypatch.setattr("corral.kafka.tiers.downloads.PieceFile", CountedPiece)
+        monkeypatch.setattr(FileSystem, "space", lambda *_: (left_by_logs - open_bytes[-1], 100_000))
+        assert await cluster.read() == cluster.model
+        assert 0 < open_bytes[-1] <= max(open_bytes) < left_by_logs / 2
+        left_by_logs = open_bytes[-1]
+        await until(lambda: not open_bytes[-1])
+        assert await cluster.read() == cluster.model

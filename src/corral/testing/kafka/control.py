@@ -105,6 +105,8 @@ async def records(program: BrokerProgram, topic: str, partitions: Collection[int
                 found += await _committed_records(partition)
         except (StorageError, TimeoutError) as error:
             reason = str(error) or f"the remote store has not sent them within {timeouts.change_s():.0f} s"
+            if isinstance(error, TimeoutError) and partition.local_start_offset < partition.lost_head_end:
+                reason = f"the leader has lost those before offset {partition.lost_head_end}, and waits for a replica"
             raise ServerError(f"cannot read the records of {topic}-{number}: {reason}") from None
     return found
 
@@ -117,7 +119,7 @@ async def _committed_records(partition: Partition) -> list[StoredRecord]:
     # The start moves when the remote store has listed its segments, and with retention.
     while (offset := max(offset, partition.start_offset)) < end:
         part = partition.read(offset, _READ_BYTES, end, at_least_one=True)
-        if part is AWAITED:
+        if part is AWAITED or (part.file is None and offset < partition.lost_head_end):
             await asyncio.sleep(backoff.next())
             continue
         if part.file is None:

@@ -1,10 +1,10 @@
 """Several stored segments have the same records."""
 
-from itertools import pairwise
+from itertools import pairwise, permutations
 from random import Random
 
 from corral.kafka.tiers.contents import StoredSegment
-from corral.kafka.tiers.extent import find_segment, retained_start
+from corral.kafka.tiers.extent import duplicates, find_segment, retained_start
 
 
 def segment(first, end):
@@ -36,3 +36,16 @@ def test_a_long_segment_is_found_before_many_short_copies():
     long, short = segment(4, 10), segment(5, 8)
     found = [find_segment([long, *[short] * 20], offset) for offset in (3, 4, 5, 9, 10)]
     assert found == [None, long, short, long, None]
+
+
+def test_all_leaders_keep_the_same_one_of_duplicates():
+    copies = [segment(5, 8)._replace(token=token) for token in "abc"]
+    with_gap = copies[2]._replace(first_offset=4)
+    assert all(duplicates(order) == copies[1:] for order in permutations(copies))
+    assert all(duplicates(order) == copies for order in permutations([*copies, with_gap]))
+
+
+def test_a_copy_that_may_have_other_records_replaces_none():
+    changes = {"end_offset": 9, "size": 4, "epoch": 1, "token": "a-g1", "is_lost": True, "is_superseded": True}
+    copy = segment(5, 8)
+    assert duplicates([copy, *(copy._replace(**{name: value}) for name, value in changes.items())]) == []

@@ -11,8 +11,9 @@ and the leader epoch of its last record. A segment without a description was not
 list that two brokers could write at the same time.
 
 ``FIRST.start`` says that the records before this offset are deleted. An empty ``….obsolete`` marks a segment that is
-not part of the log any more, because a replica without its last records became the leader. ``….superseded`` marks one
-with an earlier owner's records that the present owner does not have. Both stay until retention removes them.
+a duplicate, or not part of the log any more because a replica without its last records became the leader.
+``….superseded`` marks one with an earlier owner's records that the present owner does not have. Both stay until
+retention removes them.
 
 After a takeover and in a branch, tokens and start offsets end with ``-gGENERATION``. ``END-pPARENT-gGENERATION.base``
 says that a generation continues the segments of another one, which count up to that offset.

@@ -169,6 +169,22 @@ def find_segment(segments: Sequence[StoredSegment], offset: int) -> StoredSegmen
     return None
 
 
+def duplicates(segments: Iterable[StoredSegment]) -> list[StoredSegment]:
+    """All but one of the readable copies of the same batches. The one that stays also covers a gap before them.
+
+    The choice depends only on the names, so two leaders never give up each other's copy.
+    """
+    copies: dict[tuple[int, ...], list[StoredSegment]] = {}
+    for each in segments:
+        if not (each.is_lost or each.is_superseded):
+            copies.setdefault((each.generation, each.epoch, each.end_offset, each.size), []).append(each)
+    return [each for same in copies.values() if len(same) > 1 for each in sorted(same, key=_preference)[1:]]
+
+
+def _preference(segment: StoredSegment) -> tuple[int, bool, str]:
+    return segment.first_offset, not segment.has_checked_timestamps, segment.name
+
+
 def retained_start(segments: Sequence[StoredSegment], local_start: int, size: int) -> int:
     """The offset from which these sorted segments have at least ``size`` bytes before ``local_start``, or else 0.
 

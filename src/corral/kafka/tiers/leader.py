@@ -36,7 +36,7 @@ from corral.kafka.tiers.contents import (
 from corral.kafka.tiers.copy_lag import is_due
 from corral.kafka.tiers.copying import SegmentFiles, copy_segment
 from corral.kafka.tiers.deletions import deletion_path
-from corral.kafka.tiers.extent import Extent, advanced, copied_end, reconciled, retained_start, view_of
+from corral.kafka.tiers.extent import Extent, advanced, copied_end, duplicates, reconciled, retained_start, view_of
 from corral.kafka.tiers.generations import generation_of, is_branch, may_change, owner_generation
 from corral.kafka.tiers.heartbeat import UnconfirmedError
 from corral.kafka.tiers.ownership import Claim, FencedError
@@ -82,6 +82,8 @@ class _Term:
     missing_marks: list[str]
     garbage: set[str]
     continues_branch: bool
+    has_duplicates: bool
+    """Whether duplicates are left to mark."""
     garbage_marks: set[str] = field(default_factory=set)
     """Deleted after the garbage, because a segment would count again without its mark."""
     written: dict[str, bytes] = field(default_factory=dict)
@@ -125,10 +127,11 @@ class TierLeader:
             return
         await self._run("expire", "retention is delayed", partial(self._expire, term))
         self._report_awaited()
+        must_copy = term.has_duplicates or self._next_segment()
         jobs = (
             ("describe", "a restore may lack settings or deletions", self._describe, self._unwritten(term)),
             ("delete", "deleted records stay in the store for now", self._delete, term.garbage or term.garbage_marks),
-            ("copy", "closed segments stay on this broker for now", self._copy, self._next_segment()),
+            ("copy", "closed segments stay on this broker for now", self._copy, must_copy),
         )
         await asyncio.gather(
             *(
@@ -255,6 +258,7 @@ class TierLeader:
                 *self._abandoned(contents, generation),
             },
             continues_branch=continues_branch,
+            has_duplicates=bool(duplicates(changeable(view.segments))),
             written=self._renewed_elsewhere(claim, marker),
         )
         self._update_copied_end()
@@ -377,12 +381,38 @@ class TierLeader:
             if name not in term.written:
                 await self._put(term, name)
                 term.written[name] = b""
-        while self._next_segment() is not None:
+        if term.has_duplicates:
+            await self._mark_duplicates(term)
+        while not term.has_duplicates and self._next_segment() is not None:
             async with self._context.copy_slots:
                 may_copy = self._may_change(term) and not self.partition.log.config.remote_log_copy_disable
                 # A backlog must not put off the renewal for days.
                 if not may_copy or not await self._copy_next(term) or self._needs_list():
                     return
+
+    async def _mark_duplicates(self, term: _Term) -> None:
+        """Mark duplicates as obsolete. No further segment is copied until that is done.
+
+        Release 0.3.0 counts each duplicate for ``retention.bytes`` once the local segment is gone, and it can lead
+        again in a rolling upgrade. They are not deleted yet, because other brokers may still read them.
+        """
+        tier, generation = self.tier, term.claim.generation
+        found = [each for each in duplicates(tier.segments) if may_change(generation, each.generation)]
+        if found:
+            log.info("%s: marking %d duplicates of segments in the store as obsolete", tier.folder, len(found))
+        marked: list[StoredSegment] = []
+        try:
+            for segment in found:
+                if not self._may_change(term) or self._needs_list():
+                    break
+                await self._put(term, tier.folder + segment.name + OBSOLETE)
+                marked.append(segment)
+        finally:
+            tier.remove(marked)
+            term.unused.update(marked)
+            # Those that have expired meanwhile are given up again, now with their marks.
+            term.segments.update(marked)
+            term.has_duplicates = len(marked) < len(found)
 
     async def _copy_next(self, term: _Term) -> bool:
         """Copy the oldest segment that is not in the store. False if none is due, or the copy does not count."""
@@ -430,6 +460,8 @@ class TierLeader:
         stored = StoredSegment(*identity, size, context.clock.wall_ms())
         term.segments.add(stored)
         self.tier.add(stored)
+        if sum(each.end_offset == end_offset for each in self.tier.segments) > 1:
+            await self._mark_duplicates(term)
         await self._record(term)
         return partition_log.copied_end >= end_offset
 

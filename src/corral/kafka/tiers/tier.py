@@ -32,7 +32,7 @@ from corral.kafka.tiers.stores import StoreError
 from corral.system.errors import StorageError
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Sequence
+    from collections.abc import Awaitable, Callable, Iterable, Sequence
     from random import Random
 
     from corral.client import Client
@@ -474,6 +474,12 @@ class Tier:
         self._changes += 1
         if all(each.name != segment.name for each in self.segments[-2:]):  # a list may have found it first
             insort(self.segments, segment, key=lambda each: each.first_offset)
+
+    def remove(self, segments: Iterable[StoredSegment]) -> None:
+        """This broker has marked segments as obsolete."""
+        self._changes += 1
+        names = {each.name for each in segments}
+        self.segments = [each for each in self.segments if each.name not in names]
 
     @property
     def waiting(self) -> list[Segment]:

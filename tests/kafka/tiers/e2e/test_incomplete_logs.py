@@ -4,9 +4,11 @@ import asyncio
 import shutil
 import time
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 
 import pytest
 
+from corral.kafka.log.dirs.manager import LogManager
 from corral.kafka.log.results import Origin
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.topics import (
@@ -14,6 +16,9 @@ from corral.kafka.protocol.messages.topics import (
     ReassignablePartition,
     ReassignableTopic,
 )
+from corral.testing.errors import ServerError
+from corral.testing.kafka import control
+from tests.support.kafka.faulty_store import REFUSED
 from tests.support.kafka.record_batches import from_producer, marker
 from tests.support.kafka.running_broker import values_of
 from tests.support.kafka.tiered_broker import look_up
@@ -156,21 +161,85 @@ async def test_a_gap_is_stored_only_if_no_replica_can_fill_it(tmp_path, loss, ot
         assert (len(stored), await live.problems()) == (len(set(stored)), "")
 
 
-async def test_repeated_copies_count_once_for_retention(tmp_path, store):
+async def test_the_fixtures_do_not_return_a_part_of_the_records(tmp_path):
+    async with without_head(tmp_path, is_copy=False) as live:
+        with pytest.raises(ServerError, match="t-0: the leader has lost those before offset 4"):
+            await control.records(SimpleNamespace(broker=live.cluster.brokers[1]), "t")
+
+
+def upload_again(store, segment):
     """Release 0.3.0 uploaded the segment after a gap again and again."""
+    for name in store.names(segment.name):
+        for number in range(20):
+            token = segment.token[:4] + f"{(int(segment.token[4:8], 16) + 1 + number) % 65536:04x}"
+            store.content[name.replace(segment.token[:8], token)] = store.content[name]
+
+
+@pytest.mark.parametrize("refused", ["delete", "put"])
+async def test_duplicates_count_once_for_retention(tmp_path, store, refused):
     async with tiered_cluster(tmp_path / "live") as live:
         await live.create()
         await live.offload(9)
         repeated = (await live.leader()).remote_log.segments[2]
-        for name in store.names(repeated.name):
-            for number in range(20):
-                token = repeated.token[:4] + f"{number:02x}" + repeated.token[6:]
-                store.content[name.replace(repeated.token, token)] = store.content[name]
+        upload_again(store, repeated)
+        store.fail(refused, repeated.name[:41])
         await live.restart()
         await rounds()
-        assert (await stored_offsets(live)).count(4) >= 20
+        assert (await stored_offsets(live)).count(4) == (21 if refused == "put" else 1)
         for kept, start in ((5, 0), (2, 4), (1, 6)):
             await live.configure(retention_bytes=kept * repeated.size)
             await rounds()
             assert await live.read() == between(live.model, start)
-        assert await stored_offsets(live) == [6]
+        store.fail()
+        await rounds()
+        assert (await stored_offsets(live), store.names(repeated.name[:41]), await live.problems()) == ([6], [], "")
+
+
+async def test_a_segment_stays_local_until_its_duplicates_are_obsolete(tmp_path, store):
+    """From then on, a leader of release 0.3.0 would count them all, and delete records within ``retention.bytes``."""
+    async with tiered_cluster(tmp_path / "live") as live:
+        await live.create()
+        await configure(live, copies=False)
+        await live.write(5)
+        await live.cluster.stop(1)
+        path = live.cluster.directory / f"logs-1/t-0/{2:020}.log"
+        path.write_bytes(path.read_bytes()[path.stat().st_size // 2 :])
+        del live.model[2]
+        await live.cluster.start(1)
+        await configure(live, copies=True)
+        copy = (await live.leader()).remote_log.segments[1]
+        await live.cluster.stop(1)
+        # That release began the copy after the gap.
+        old = copy._replace(first_offset=3)
+        for name in store.names(copy.name):
+            store.content[name.replace(copy.name, old.name)] = store.content.pop(name)
+        upload_again(store, old)
+
+        store.fault = lambda _, name: REFUSED if ".obsolete" in name and len(store.names(".obsolete")) > 5 else None
+        await live.cluster.start(1)
+        await live.configure()
+        await asyncio.sleep(60)
+        assert (await stored_offsets(live), path.exists()) == ([0] + [3] * 15, True)
+        assert "closed segments stay on this broker" in await live.problems()
+        store.fail()
+        await live.offload()
+        assert (await stored_offsets(live), await live.read()) == ([0, 2], live.model)
+
+
+async def test_a_full_replica_returns_when_the_store_has_its_records(tmp_path, monkeypatch):
+    async with tiered_cluster(tmp_path / "live", 2) as live:
+        await live.create()
+        await configure(live, copies=False)
+        await live.write(9)
+        await live.cluster.stop(1)
+        remove_segments(live, 2)
+        await live.write(2)
+        monkeypatch.setattr(LogManager, "spare_bytes", lambda *_: -1000)
+        await live.cluster.start(1)
+        await rounds()
+        leader = await live.leader()
+        assert leader.isr == (2,)
+        await live.configure()
+        await until(lambda: 1 in leader.isr)
+        await live.cluster.stop(2)
+        assert await live.read() == live.model

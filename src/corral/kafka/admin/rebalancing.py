@@ -167,6 +167,8 @@ async def plan_topics(
         " have them. If min.insync.replicas is as high as the copies, the next loss of a broker stops writes."
     )
     warnings = [warning] if fewer and copies is None else []
+    if problem := _missing_leader(proposal):
+        warnings.append(f"The move has to wait: {problem}")
     return proposal._replace(warnings=warnings, keeps_copies=copies is None and not fewer)
 
 
@@ -201,12 +203,18 @@ def _require_running(survey: Survey, targets: Iterable[Sequence[int]]) -> None:
 
 
 def _require_leaders(proposal: Proposal) -> None:
+    if problem := _missing_leader(proposal):
+        raise PlanError(problem)
+
+
+def _missing_leader(proposal: Proposal) -> str | None:
     state = proposal.survey.state
     for partition in state.partitions:
         if partition.leader not in state.brokers and partition.topic_partition in proposal.moves:
             holders = " or ".join(map(str, partition.in_sync or partition.replicas))
-            raise PlanError(
+            return (
                 f"broker {holders} holds the last copy of {partition.topic_partition}, which has no leader. Start that"
                 " broker. If its disk is lost, delete the topic, or accept an older copy:"
                 f" corral topic elect {partition.topic} --unclean"
             )
+    return None

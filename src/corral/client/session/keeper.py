@@ -45,7 +45,6 @@ _SEEK_FIRST_S: Final = 0.1
 _SEEK_MAX_S: Final = 60.0
 """Pauses, in seconds, between searches for a server that accepts writes, while the current one does not (the same as
 those of Apache's client)."""
-_SEEK_TIMEOUT_S: Final = 1.0
 
 log = logging.getLogger("corral.client")
 
@@ -587,6 +586,6 @@ def _cause(error: OSError | UnicodeError) -> str:
 
 async def _accepts_writes(address: Address, ssl: SSLContext | None) -> bool:
     try:
-        return (await send_word(address, "isro", _SEEK_TIMEOUT_S, ssl)).startswith("rw")
+        return (await send_word(address, "isro", timeouts.probe_s(), ssl)).startswith("rw")
     except OSError:
         return False

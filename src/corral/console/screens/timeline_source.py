@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from corral.console.errors import ConsoleError, UnavailableError
+from corral.system import timeouts
 from corral.system.extras import install_hint
 from corral.system.http.client import fetch
 from corral.system.settings.redaction import redact_url
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
 
     from corral.timeline.database import Database
 
-_TIMEOUT_S: Final = 60.0
+_QUERY_LIMIT_S: Final = 60.0
 _RESPONSE_BYTES_MAX: Final = 256 << 20
 _MEMORY: Final = "512MiB"
 
@@ -61,7 +62,7 @@ def open_source(setting: str | None) -> Iterator[Source]:
     if not Path(place).is_dir():
         raise UnavailableError(f"there is no folder {redact_url(place)}: see --timeline and console.timeline")
     try:
-        with Database(Path(place), memory_limit=_MEMORY, time_limit_s=_TIMEOUT_S) as database:
+        with Database(Path(place), memory_limit=_MEMORY, time_limit_s=_QUERY_LIMIT_S) as database:
             yield _Folder(database)
     except TimelineError as error:
         raise ConsoleError(str(error)) from None
@@ -110,7 +111,7 @@ class _Server:
         content = None if body is None else json.dumps(body).encode()
         url, headers = f"{self._address}/{path}", {"Content-Type": "application/json"}
         try:
-            response = fetch(url, content, headers, timeout_s=_TIMEOUT_S, max_bytes=_RESPONSE_BYTES_MAX)
+            response = fetch(url, content, headers, timeout_s=timeouts.job_s(), max_bytes=_RESPONSE_BYTES_MAX)
         except OSError as error:
             raise UnavailableError(f"the timeline server at {host} does not answer: {error}") from None
         if not response.is_success:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 import pymysql
 
 from corral.ops.errors import OpsError
+from corral.system import timeouts
 
 if TYPE_CHECKING:
     from corral.ops.demo.children import Child, Children
@@ -116,7 +117,7 @@ class Database:
 
     def _accepts_clients(self) -> bool:
         try:
-            pymysql.connect(read_default_file=str(self.client_file), read_timeout=5).close()
+            pymysql.connect(read_default_file=str(self.client_file), read_timeout=timeouts.query_s()).close()
         except pymysql.OperationalError:
             return False
         return True

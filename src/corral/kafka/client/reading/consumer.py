@@ -23,6 +23,7 @@ from corral.kafka.client.reading.events import TruncatedError
 from corral.kafka.client.reading.messages import HeaderNames, last_offsets, partition_of, repair_headers
 from corral.kafka.client.reading.probes import check_identities, current_range, is_compacted_away
 from corral.kafka.protocol.partitions import LATEST, TopicPartition
+from corral.system import timeouts
 from corral.system.backoff import Backoff
 from corral.system.clock import REAL_CLOCK, Clock
 
@@ -38,8 +39,6 @@ T = TypeVar("T")
 
 PROBE_S: Final = 5.0
 """How often the leaders of silent partitions are asked where these end."""
-_REQUEST_S: Final = 5.0
-"""For one attempt. It is short, because a tool cannot be stopped meanwhile."""
 _FIRST_PAUSE_S: Final = 0.02
 _LONGEST_PAUSE_S: Final = 0.5
 _AT_ONCE: Final = 2_000
@@ -92,7 +91,8 @@ class ConsumerReader:
         defaults = {"fetch.queue.backoff.ms": 10} | ({} if follows else {"fetch.wait.max.ms": 50})
         required = {"enable.auto.commit": False, "enable.partition.eof": True, "auto.offset.reset": "error"}
         self._consumer = make_consumer(properties, {**defaults, **(tuning or {})}, {**required, "group.id": group})
-        self._client = KafkaClient(properties, timeout_s=_REQUEST_S, retry_s=0)
+        # One attempt is short, because a tool cannot be stopped meanwhile.
+        self._client = KafkaClient(properties, timeout_s=timeouts.query_s(), retry_s=0)
         self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
         self._follows = follows
         self._until = dict(until or {})

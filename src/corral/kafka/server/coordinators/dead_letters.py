@@ -24,6 +24,7 @@ from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.data import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from corral.kafka.protocol.messages.topics import CreatableTopic, CreatableTopicConfig
 from corral.kafka.protocol.primitives import ProtocolError
+from corral.system import timeouts
 from corral.system.backoff import Backoff
 from corral.system.disk.cold_reads import ColdReads
 from corral.system.errors import StorageError
@@ -46,7 +47,6 @@ log = logging.getLogger(__name__)
 _LEVEL: Final = 2
 """Below this ``share.version``, records are archived without a dead letter."""
 _LETTERS_AT_ONCE: Final = 500
-_PRODUCE_TIMEOUT_MS: Final = 10_000
 
 
 class _NotWrittenError(Exception):
@@ -105,7 +105,7 @@ class DeadLetters:
             raise _NotWrittenError(f"partition {index} has no leader")
         partition = PartitionProduceData(index=index, records=batch.data)
         data = TopicProduceData(name=topic, topic_id=self.metadata.topic_id(topic), partition_data=[partition])
-        request = ProduceRequest(acks=-1, timeout_ms=_PRODUCE_TIMEOUT_MS, topic_data=[data])
+        request = ProduceRequest(acks=-1, timeout_ms=round(timeouts.request_s() * 1000), topic_data=[data])
         link = self._leaders.get(leader) or self._leaders.setdefault(leader, self.links.new(leader))
         response = await response_of(lambda done: link.send(request, done))
         if not isinstance(response, ProduceResponse):

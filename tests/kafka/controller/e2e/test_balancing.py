@@ -175,6 +175,7 @@ async def test_the_last_copy_stays_and_a_drained_broker_stays_empty(tmp_path, ca
             with pytest.raises(PlanError, match="last copy"):
                 await plan_drain(client, [broker])
             assert "last copy" in (await cluster.ask(1, UnregisterBrokerRequest(broker_id=broker), 0)).error_message
+        assert "has no leader" in (await plan_topics(client, ["t"], None, 1)).warnings[0]
         await cluster.start(3)
         await until(lambda: -1 not in cluster.leaders("t")[1])
         with pytest.raises(PlanError, match="drain --id 2"):

@@ -134,7 +134,7 @@ class Recopies:
                     continue
                 if is_repair:
                     self.sources[partition] = leader
-                    lacking = self._lacking_bytes(partition, leader, cut)
+                    lacking = self._lacking_bytes(partition, leader.size, cut)
                 if reason is None and not lacking:
                     await self._continue(partition, leader)
                     return None
@@ -167,14 +167,11 @@ class Recopies:
         state = self._metadata.partition(partition.topic, partition.index)
         return state is not None and self._broker_id not in state.isr
 
-    def _lacking_bytes(self, partition: Partition, leader: LogSummary, cut_bytes: int) -> int:
+    def _lacking_bytes(self, partition: Partition, leader_size: int, cut_bytes: int) -> int:
         """The space that is missing to set the end of a log aside, and to fetch the leader's records in its place."""
         partition_log = partition.log
         evicted = max(cut_bytes - self._logs.set_aside.max_bytes, 0)
-        if partition_log.end_offset <= leader.first_offset and not leader.lost_head_end:
-            # The leader has deleted all these records, so a full disk need not keep them either.
-            evicted = partition_log.size
-        growth = (partition_log.size if leader.size < 0 else leader.size) - (partition_log.size - cut_bytes) - evicted
+        growth = (partition_log.size if leader_size < 0 else leader_size) - (partition_log.size - cut_bytes) - evicted
         spare = self._logs.spare_bytes(partition_log)
         if spare is None or growth <= 0:
             return 0
@@ -243,7 +240,7 @@ class Recopies:
             ):
                 reason = f"broker {source} lacks records from offset {offset} on, which this replica has"
                 raise RecopyRefusedError(ErrorCode.POLICY_VIOLATION, reason)
-        if lacking := self._lacking_bytes(partition, summary, partition_log.size):
+        if lacking := self._lacking_bytes(partition, summary.size, partition_log.size):
             raise RecopyRefusedError(ErrorCode.POLICY_VIOLATION, f"its disk lacks {lacking} bytes for the copy")
         count = partition_log.truncations
         manifest.allow(manifest.content._replace(needs_recopy=True))

@@ -6,6 +6,7 @@ import os
 import tempfile
 from collections import OrderedDict
 from contextlib import suppress
+from copy import copy
 from itertools import islice
 from typing import TYPE_CHECKING, Final, TypeAlias
 
@@ -182,9 +183,14 @@ class Downloads:
     def _reserve(self, name: str, description: Description, number: int, *, is_needed: bool) -> bool:
         key, now_ms = (name, number), self._clock.monotonic_ms()
         self._reservations.touch(key, now_ms)
-        if any(key in known for known in (self._items, self._running, self._errors, self._reservations.held)):
+        is_failing = key in self._errors and now_ms < self._errors[key][1]
+        if is_failing or any(key in known for known in (self._items, self._running, self._reservations.held)):
             return True
-        return self._reservations.admit(key, description.extent(number)[1], self._limits(), now_ms, is_needed=is_needed)
+        size = description.extent(number)[1]
+        is_admitted = self._reservations.admit(key, size, self._limits(), now_ms, is_needed=is_needed)
+        if is_admitted:
+            self._evict(needed_bytes=size)
+        return is_admitted
 
     def _find(self, key: Key, read: Callable[[], Item], changed: Callable[[], None]) -> Item | None:
         item = self._items.get(key)
@@ -204,7 +210,8 @@ class Downloads:
         error, until_ms = self._errors.get(key, (None, 0))
         if error is not None:
             if now_ms < until_ms:
-                raise error
+                # The traceback of the kept error would hold the callers' pieces open.
+                raise copy(error)
             del self._errors[key]
         settings = self._settings
         if (
@@ -241,13 +248,13 @@ class Downloads:
         self._description_bytes += size if isinstance(item, Description) else 0
         self._evict(key)
 
-    def _evict(self, newest: Key | None = None) -> None:
+    def _evict(self, newest: Key | None = None, needed_bytes: int = 0) -> None:
         def may_go(key: Key) -> bool:
             is_needed = self._description_bytes <= _DESCRIPTION_BYTES if key[1] < 0 else key in self._reservations.held
             return key != newest and not is_needed
 
         size_max, files_max = self._limits()
-        while self._size > size_max or self._files > files_max:
+        while self._size + needed_bytes > size_max or self._files > files_max:
             unused = next(filter(may_go, self._items), None)
             if unused is None:
                 return
@@ -263,6 +270,10 @@ class Downloads:
 
     def _read_piece(self, name: str, description: Description, number: int) -> PieceFile:
         position, size = description.extent(number)
+        free_bytes, total = self._filesystem.space(self._directory)
+        if total and free_bytes < size * 3 // 2:
+            # An append that finds the disk full takes all logs of the directory offline.
+            raise OSError(f"{self._directory} has only {free_bytes} bytes free")
         data = self._store.get(name + RECORDS, position, size)
         if len(data) != size or crc32c(data) != description.pieces[number].crc:
             raise StoreError(f"{name}{RECORDS} is damaged: its bytes from {position} on have another checksum")

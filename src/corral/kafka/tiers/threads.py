@@ -42,6 +42,8 @@ class Threads:
             self._jobs[worker] = 0
         self._jobs[worker] += 1
         future: asyncio.Future[T] = self._loop.create_future()
+        # An idle worker keeps its last callbacks, so they let go of the result, which can be an open file.
+        futures = [future]
         results: list[T] = []
         errors: list[BaseException] = []
 
@@ -54,12 +56,13 @@ class Threads:
         def done() -> None:
             if worker in self._jobs:
                 self._jobs[worker] -= 1
-            if future.done():
-                return
-            if errors:
-                future.set_exception(errors[0])
+            waiting = futures.pop()
+            if waiting.done():
+                results.clear()
+            elif errors:
+                waiting.set_exception(errors.pop())
             else:
-                future.set_result(results[0])
+                waiting.set_result(results.pop())
 
         worker.submit(work, done)
         return future

@@ -285,6 +285,10 @@ async def test_the_cache_leaves_the_disk_to_the_logs(tmp_path, monkeypatch):
         monkeypatch.setattr(FileSystem, "space", lambda *_: (left_by_logs - open_bytes[-1], 100_000))
         assert await cluster.read() == cluster.model
         assert 0 < open_bytes[-1] <= max(open_bytes) < left_by_logs / 2
-        left_by_logs = open_bytes[-1]
+        left_by_logs = 2 * open_bytes[1]
         await until(lambda: not open_bytes[-1])
+        del open_bytes[:-1]
         assert await cluster.read() == cluster.model
+        assert max(open_bytes) == open_bytes[1], "one piece at a time"
+        left_by_logs = open_bytes[1]
+        assert await cluster.read() is None

@@ -4,7 +4,7 @@ from itertools import pairwise, permutations
 from random import Random
 
 from corral.kafka.tiers.contents import StoredSegment
-from corral.kafka.tiers.extent import duplicates, find_segment, retained_start
+from corral.kafka.tiers.extent import find_segment, possible_duplicates, retained_start
 
 
 def segment(first, end):
@@ -41,11 +41,11 @@ def test_a_long_segment_is_found_before_many_short_copies():
 def test_all_leaders_keep_the_same_one_of_duplicates():
     copies = [segment(5, 8)._replace(token=token) for token in "abc"]
     with_gap = copies[2]._replace(first_offset=4)
-    assert all(duplicates(order) == copies[1:] for order in permutations(copies))
-    assert all(duplicates(order) == copies for order in permutations([*copies, with_gap]))
+    assert all(possible_duplicates(order) == [copies] for order in permutations(copies))
+    assert all(possible_duplicates(order) == [[with_gap, *copies]] for order in permutations([*copies, with_gap]))
 
 
 def test_a_copy_that_may_have_other_records_replaces_none():
     changes = {"end_offset": 9, "size": 4, "epoch": 1, "token": "a-g1", "is_lost": True, "is_superseded": True}
     copy = segment(5, 8)
-    assert duplicates([copy, *(copy._replace(**{name: value}) for name, value in changes.items())]) == []
+    assert possible_duplicates([copy, *(copy._replace(**{name: value}) for name, value in changes.items())]) == []

@@ -15,7 +15,7 @@ from corral.kafka.log.producer_state.transaction_index import AbortedTransaction
 from corral.kafka.log.segment import NO_TIMESTAMP, CheckedTimes
 from corral.kafka.records.batch import HEADER, HEADER_BYTES, make_header
 from corral.kafka.tiers.contents import DESCRIPTION, PRODUCERS, RECORDS, Description, Piece
-from corral.kafka.tiers.stores import StoreError
+from corral.kafka.tiers.stores import MissingObjectError, StoreError
 
 if TYPE_CHECKING:
     from corral.kafka.tiers.stores import Store
@@ -96,6 +96,18 @@ def copy_segment(store: Store, name: str, files: SegmentFiles) -> int:
         raise StoreError(f"the store has {stored} bytes of {name}{RECORDS} instead of {size}")
     store.put(name + DESCRIPTION, io.BytesIO(description.encode()))
     return size
+
+
+def stored_checksums(store: Store, name: str) -> tuple[int, ...]:
+    """The checksums of a copy's pieces; none if its description is gone or damaged. Raises StoreError."""
+    try:
+        data = store.get(name + DESCRIPTION)
+    except MissingObjectError:
+        return ()
+    try:
+        return tuple(piece.crc for piece in Description.decode(name + DESCRIPTION, data).pieces)
+    except StoreError:
+        return ()
 
 
 def _describe(files: SegmentFiles) -> Description:

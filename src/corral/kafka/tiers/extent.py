@@ -169,16 +169,16 @@ def find_segment(segments: Sequence[StoredSegment], offset: int) -> StoredSegmen
     return None
 
 
-def duplicates(segments: Iterable[StoredSegment]) -> list[StoredSegment]:
-    """All but one of the readable copies of the same batches. The one that stays also covers a gap before them.
+def possible_duplicates(segments: Iterable[StoredSegment]) -> list[list[StoredSegment]]:
+    """Groups of readable copies that may have the same batches. One that also covers a gap before them comes first.
 
-    The choice depends only on the names, so two leaders never give up each other's copy.
+    The order depends only on the names, so two leaders never give up each other's copy.
     """
     copies: dict[tuple[int, ...], list[StoredSegment]] = {}
     for each in segments:
         if not (each.is_lost or each.is_superseded):
             copies.setdefault((each.generation, each.epoch, each.end_offset, each.size), []).append(each)
-    return [each for same in copies.values() if len(same) > 1 for each in sorted(same, key=_preference)[1:]]
+    return [sorted(group, key=_preference) for group in copies.values() if len(group) > 1]
 
 
 def _preference(segment: StoredSegment) -> tuple[int, bool, str]:

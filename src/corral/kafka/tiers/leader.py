@@ -34,9 +34,17 @@ from corral.kafka.tiers.contents import (
     start_name,
 )
 from corral.kafka.tiers.copy_lag import is_due
-from corral.kafka.tiers.copying import SegmentFiles, copy_segment
+from corral.kafka.tiers.copying import SegmentFiles, copy_segment, stored_checksums
 from corral.kafka.tiers.deletions import deletion_path
-from corral.kafka.tiers.extent import Extent, advanced, copied_end, duplicates, reconciled, retained_start, view_of
+from corral.kafka.tiers.extent import (
+    Extent,
+    advanced,
+    copied_end,
+    possible_duplicates,
+    reconciled,
+    retained_start,
+    view_of,
+)
 from corral.kafka.tiers.generations import generation_of, is_branch, may_change, owner_generation
 from corral.kafka.tiers.heartbeat import UnconfirmedError
 from corral.kafka.tiers.ownership import Claim, FencedError
@@ -83,7 +91,7 @@ class _Term:
     garbage: set[str]
     continues_branch: bool
     has_duplicates: bool
-    """Whether duplicates are left to mark."""
+    """Whether duplicates may be left to mark."""
     garbage_marks: set[str] = field(default_factory=set)
     """Deleted after the garbage, because a segment would count again without its mark."""
     written: dict[str, bytes] = field(default_factory=dict)
@@ -258,7 +266,7 @@ class TierLeader:
                 *self._abandoned(contents, generation),
             },
             continues_branch=continues_branch,
-            has_duplicates=bool(duplicates(changeable(view.segments))),
+            has_duplicates=bool(possible_duplicates(changeable(view.segments))),
             written=self._renewed_elsewhere(claim, marker),
         )
         self._update_copied_end()
@@ -397,22 +405,28 @@ class TierLeader:
         again in a rolling upgrade. They are not deleted yet, because other brokers may still read them.
         """
         tier, generation = self.tier, term.claim.generation
-        found = [each for each in duplicates(tier.segments) if may_change(generation, each.generation)]
-        if found:
-            log.info("%s: marking %d duplicates of segments in the store as obsolete", tier.folder, len(found))
+        groups = possible_duplicates(each for each in tier.segments if may_change(generation, each.generation))
         marked: list[StoredSegment] = []
+        term.has_duplicates = True
         try:
-            for segment in found:
-                if not self._may_change(term) or self._needs_list():
-                    break
-                await self._put(term, tier.folder + segment.name + OBSOLETE)
-                marked.append(segment)
+            for group in groups:
+                log.info("%s: comparing %d copies of the segment %s", tier.folder, len(group), group[0].name)
+                kept: set[tuple[int, ...]] = set()
+                for segment in group:
+                    name = tier.folder + segment.name
+                    checksums = await self._context.copiers.run(partial(stored_checksums, self._context.store, name))
+                    if not self._may_change(term) or self._needs_list():
+                        return
+                    if checksums and checksums in kept:
+                        await self._put(term, name + OBSOLETE)
+                        marked.append(segment)
+                    kept.add(checksums)
+            term.has_duplicates = False
         finally:
             tier.remove(marked)
             term.unused.update(marked)
             # Those that have expired meanwhile are given up again, now with their marks.
             term.segments.update(marked)
-            term.has_duplicates = len(marked) < len(found)
 
     async def _copy_next(self, term: _Term) -> bool:
         """Copy the oldest segment that is not in the store. False if none is due, or the copy does not count."""

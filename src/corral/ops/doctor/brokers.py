@@ -26,7 +26,7 @@ from corral.ops.doctor.controllers import check_controllers
 from corral.ops.doctor.coordination import ask_member, no_quorum, try_session
 from corral.ops.doctor.findings import Finding, Level, advice, error, warning
 from corral.ops.doctor.registry import check_registry_beside
-from corral.ops.doctor.tiers import check_published_problems, check_store_access
+from corral.ops.doctor.tiers import check_published_problems, check_repeated_uploads, check_store_access
 from corral.ops.doctor.znode_acls import check_znode_acls
 from corral.ops.processes.broker_program import ask_broker, broker_id_of, pid_file_in
 from corral.ops.processes.node_status import ask_controller
@@ -248,9 +248,10 @@ def _check_listeners(config: BrokerConfig, path: Path) -> Iterator[Finding]:
     yield from _check_advertised(config, is_running=is_running)
     if not is_running:
         return
+    access = own_access(config)
     if config.tiers.remote_log_storage_system_enable:
         yield from asyncio.run(check_published_problems(config))
-    access = own_access(config)
+        yield from asyncio.run(check_repeated_uploads(config, access))
     yield from check_cluster(access.bootstrap_servers, access, with_voters=False)
 
 

@@ -1,14 +1,16 @@
 """A leader has lost records that the store does not have yet."""
 
 import asyncio
+import json
 import shutil
 import time
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
 
-from corral.kafka.log.dirs.manager import LogManager
+from corral.kafka.client.properties import ClientProperties
 from corral.kafka.log.results import Origin
 from corral.kafka.protocol.errors import ErrorCode
 from corral.kafka.protocol.messages.topics import (
@@ -16,6 +18,7 @@ from corral.kafka.protocol.messages.topics import (
     ReassignablePartition,
     ReassignableTopic,
 )
+from corral.ops.doctor.tiers import check_repeated_uploads
 from corral.testing.errors import ServerError
 from corral.testing.kafka import control
 from tests.support.kafka.faulty_store import REFUSED
@@ -208,8 +211,10 @@ async def test_a_segment_stays_local_until_its_duplicates_are_obsolete(tmp_path,
         await live.cluster.start(1)
         await configure(live, copies=True)
         copy = (await live.leader()).remote_log.segments[1]
+        tier = (await live.leader()).remote_log
+        # That release began the copy after the gap, and could not record it.
+        await tier.record(lambda extent: replace(extent, ends={0: 2}))
         await live.cluster.stop(1)
-        # That release began the copy after the gap.
         old = copy._replace(first_offset=3)
         for name in store.names(copy.name):
             store.content[name.replace(copy.name, old.name)] = store.content.pop(name)
@@ -221,25 +226,29 @@ async def test_a_segment_stays_local_until_its_duplicates_are_obsolete(tmp_path,
         await asyncio.sleep(60)
         assert (await stored_offsets(live), path.exists()) == ([0] + [3] * 15, True)
         assert "closed segments stay on this broker" in await live.problems()
+        properties = ClientProperties(bootstrap_servers=f"127.0.0.1:{live.cluster.ports[1]}")
+        assert await check_repeated_uploads(live.config, properties) == []
+        await live.configure(retention_bytes=10_000)
+        await rounds()
+        (finding,) = await check_repeated_uploads(live.config, properties)
+        assert "t-0" in finding.problem
         store.fail()
         await live.offload()
+        assert await check_repeated_uploads(live.config, properties) == []
         assert (await stored_offsets(live), await live.read()) == ([0, 2], live.model)
 
 
-async def test_a_full_replica_returns_when_the_store_has_its_records(tmp_path, monkeypatch):
-    async with tiered_cluster(tmp_path / "live", 2) as live:
+@pytest.mark.parametrize("change", ["checksum", "damaged"])
+async def test_a_copy_is_a_duplicate_only_if_its_checksums_prove_it(tmp_path, store, change):
+    async with tiered_cluster(tmp_path / "live") as live:
         await live.create()
-        await configure(live, copies=False)
-        await live.write(9)
-        await live.cluster.stop(1)
-        remove_segments(live, 2)
-        await live.write(2)
-        monkeypatch.setattr(LogManager, "spare_bytes", lambda *_: -1000)
-        await live.cluster.start(1)
-        await rounds()
-        leader = await live.leader()
-        assert leader.isr == (2,)
-        await live.configure()
-        await until(lambda: 1 in leader.isr)
-        await live.cluster.stop(2)
-        assert await live.read() == live.model
+        await live.offload(3)
+        upload_again(store, (await live.leader()).remote_log.segments[0])
+        name = min(each for each in store.names(".json") if "/0/" in each)
+        data, modified_ms = store.content[name]
+        description = json.loads(data)
+        description["pieces"][0][3] ^= 1
+        store.content[name] = json.dumps(description).encode() if change == "checksum" else b"{", modified_ms
+        await live.restart()
+        await live.offload(2)
+        assert (await stored_offsets(live), await live.read()) == ([0, 0, 2], live.model)

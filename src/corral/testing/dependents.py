@@ -36,7 +36,7 @@ def discard(dependent: Dependent) -> None:
 def stopped(address: str) -> Iterator[None]:
     """Stop the programs on the broker with this address, and start them again after the block."""
     with contextlib.ExitStack() as stack:
-        for dependent, servers in list(_running.items()):
+        for dependent, servers in dict(_running).items():
             if address.replace("localhost:", "127.0.0.1:") in servers:
                 dependent.stop()
                 stack.callback(dependent.start)

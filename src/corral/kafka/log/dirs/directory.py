@@ -187,7 +187,7 @@ class LogDirectory:
         """Write down what may have happened to the logs, if that has changed. It may run in a thread."""
         if self.integrity is not None:
             with self._writing:
-                self.integrity.save(tuple(self.logs.items()))
+                self.integrity.save(self._current_logs())
 
     def _read_start_offsets(self) -> None:
         found = self._read_if_intact(START_OFFSETS)
@@ -239,10 +239,17 @@ class LogDirectory:
         if partition in self._recorded:
             self.write_checkpoints()
 
+    def _current_logs(self) -> Sequence[tuple[PartitionKey, PartitionLog]]:
+        """The logs, for any thread.
+
+        Iterating over items allocates, so a garbage collection can let the event loop add a log. ``dict`` is atomic.
+        """
+        return tuple(dict(self.logs).items())
+
     def write_checkpoints(self) -> None:
         """Write down what the next start needs to know. It may run in a thread. Raises StorageError."""
         with self._writing:
-            logs = tuple(self.logs.items())
+            logs = self._current_logs()
             self._recorded = {key: each.synced.recovery_start for key, each in logs}
             self._write_starts(logs)
             self._write(RECOVERY_POINTS, [(*key, point) for key, point in self._recorded.items()])
@@ -253,7 +260,7 @@ class LogDirectory:
         """Write some of the changed manifests, if there is space. It runs in a thread. Raises StorageError."""
         try:
             with self._writing:
-                self._write_starts(tuple(self.logs.items()))
+                self._write_starts(self._current_logs())
         except StorageError as error:
             if not is_disk_full(error):
                 raise
@@ -275,7 +282,7 @@ class LogDirectory:
     def write_high_watermarks(self) -> None:
         """Write down how far each log is replicated. It may run in a thread. Raises StorageError."""
         self.write_integrity()
-        logs = tuple(self.logs.items())
+        logs = self._current_logs()
         if any(
             each.synced.recovery_start < self._recorded.get(key, 0)
             or each.start_offset < self._recorded_starts.get(key, 0)

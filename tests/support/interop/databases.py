@@ -18,7 +18,7 @@ import pymysql
 
 from corral.mysql.pymysql_internals import StrictTlsConnection
 from tests.support.interop.peers import DATABASES, LOOPBACK, START_LIMIT_S, STOP_LIMIT_S, free_port
-from tests.support.waiting import LIMIT_S
+from tests.support.waiting import LIMIT_S, wait_until
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -193,4 +193,9 @@ class Database:
         with connection, connection.cursor() as cursor:
             for statement in statements:
                 cursor.execute(statement)
-            return cursor.fetchall()
+            rows = cursor.fetchall()
+        if any(statement[:10] == "XA PREPARE" for statement in statements):
+            # No other session can end the transaction until the server has handled the disconnect.
+            session = f"SELECT 1 FROM information_schema.PROCESSLIST WHERE ID = {connection.thread_id()}"
+            wait_until(lambda: not self.run(session), "the session of a prepared transaction has ended")
+        return rows

@@ -6,13 +6,16 @@ import queue
 import threading
 from typing import TYPE_CHECKING, Protocol
 
+from corral.system.errors import StorageError
+
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
+    from pathlib import Path
 
 
 class Worker(Protocol):
-    """Runs jobs, and calls ``done()`` on the event loop after each. Jobs must not raise."""
+    """Runs jobs, and calls ``done()`` on the event loop after each. Jobs must not raise: see :func:`guarded`."""
 
     def submit(self, job: Callable[[], object], done: Callable[[], None]) -> None:
         """Run ``job`` beside the loop, then ``done`` on it."""
@@ -25,6 +28,34 @@ class Worker(Protocol):
 
     def stop(self, timeout_s: float | None = None) -> bool:
         """Finish the jobs submitted so far and end; False if that took longer than ``timeout_s``."""
+
+
+def guarded(
+    job: Callable[[], object],
+    done: Callable[[], None],
+    path: Path,
+    on_error: Callable[[StorageError], None] = lambda _: None,
+) -> tuple[Callable[[], None], Callable[[], None]]:
+    """The arguments of :meth:`Worker.submit` for a job on ``path``, so that a bug cannot end the thread.
+
+    If the job raises, ``on_error`` is called before ``done``. The event loop then logs the stack trace.
+    """
+    unexpected: list[Exception] = []
+
+    def run() -> None:
+        try:
+            job()
+        except Exception as error:
+            unexpected.append(error)
+
+    def finish() -> None:
+        if unexpected:
+            on_error(StorageError(f"unexpected error: {unexpected[0]!r}", path))
+        done()
+        if unexpected:
+            raise unexpected[0]
+
+    return run, finish
 
 
 class ThreadWorker:

@@ -21,6 +21,7 @@ from corral.kafka.log.set_aside import Kind, copy_durably, unused_name
 from corral.kafka.log.space import check_room
 from corral.system.disk.filesystem import remove_if_present
 from corral.system.errors import DiskError, StorageError, as_storage_error, is_disk_full
+from corral.system.workers import guarded
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -88,7 +89,7 @@ class Truncation:
             self._fail(error)
             return
         if self._whole or self._divided or self._log.manifest.is_due:
-            self._context.run_aside(self._save, self._saved)
+            self._run_aside(self._save, self._saved)
         else:
             self._cut()
 
@@ -166,9 +167,15 @@ class Truncation:
         except (StorageError, OSError) as error:
             self._error = as_storage_error(error, self._directory)
 
+    def _run_aside(self, job: Callable[[], None], done: Callable[[], None]) -> None:
+        def record(error: StorageError) -> None:
+            self._error = error
+
+        self._context.run_aside(*guarded(job, done, self._directory, record))
+
     def _saved(self) -> None:
         if self._is_cancelled or self._log.is_released or self._state() != self._before:
-            self._context.run_aside(self._remove_copy, lambda: self._end("the log has changed during its truncation"))
+            self._run_aside(self._remove_copy, lambda: self._end("the log has changed during its truncation"))
         elif self._error is None:
             self._cut()
         elif is_disk_full(self._error):
@@ -204,7 +211,7 @@ class Truncation:
             self._fail(error)
             return
         if self._kept:
-            self._context.run_aside(self._account, lambda: None)
+            self._run_aside(self._account, lambda: None)
         # With flush.messages, a log that begins again at a later offset counts as unsynced up to there.
         if log.synced.has_cut and log.acknowledged_end == log.end_offset:
             self._end(None)

@@ -15,6 +15,7 @@ from corral.jute.owner import OwnerRules
 from corral.system.disk.filesystem import remove_if_present, sync_path
 from corral.system.disk.lock import DirectoryLock
 from corral.system.errors import DiskError, StorageError
+from corral.system.workers import guarded
 from corral.zookeeper.server.log_flusher import LogFlusher
 from corral.zookeeper.server.snapshots import NODES_PER_PIECE, SnapshotSchedule, Snapshotter
 from corral.zookeeper.storage.backup import FUZZY
@@ -362,7 +363,7 @@ class Database:
 
         if self._purge_worker is None:
             self._purge_worker = self.machine.worker("corral-purge", self._loop)
-        self._purge_worker.submit(job, lambda: None)
+        self._purge_worker.submit(*guarded(job, lambda: None, self.snapshot_directory))
 
     # Closing
 

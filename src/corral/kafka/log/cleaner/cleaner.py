@@ -22,6 +22,7 @@ from corral.kafka.protocol.primitives import ProtocolError
 from corral.system.disk.filesystem import remove_if_present
 from corral.system.errors import DiskError, StorageError, as_storage_error, is_disk_full
 from corral.system.repeated_warnings import RateLimitedLog
+from corral.system.workers import guarded
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -341,7 +342,6 @@ class Cleaner:
 
     def _run(self, opened: PartitionLog, job: Callable[[], None], done: Callable[[bool], None]) -> None:
         failure: list[StorageError | CompactionCancelledError] = []
-        unexpected: list[Exception] = []
 
         def run() -> None:
             try:
@@ -354,10 +354,6 @@ class Cleaner:
                 failure.append(StorageError(str(error), opened.directory))
             except MemoryError:
                 failure.append(StorageError("there is not enough memory for compaction", opened.directory))
-            except Exception as error:
-                # Otherwise the thread would end, and no log of this broker would be compacted again.
-                unexpected.append(error)
-                failure.append(StorageError(f"unexpected error: {error!r}", opened.directory))
 
         def finish() -> None:
             # Errors do not count if the partition was deleted meanwhile.
@@ -371,11 +367,8 @@ class Cleaner:
                     self._damaged.add(opened)
                     mark_suspect(opened.directory, opened.filesystem)
             done(not failure)
-            if unexpected:
-                # The event loop logs its stack trace.
-                raise unexpected[0]
 
-        self._worker.submit(run, finish)
+        self._worker.submit(*guarded(run, finish, opened.directory, failure.append))
 
     def _ended(self, candidate: Candidate, is_done: bool) -> None:
         self._cleaning = self._current = None

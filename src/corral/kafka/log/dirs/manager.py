@@ -43,6 +43,7 @@ from corral.system.disk.open_files import ADVICE
 from corral.system.errors import DiskError, StorageError, as_storage_error, is_disk_full, is_shortage
 from corral.system.host import Machine
 from corral.system.repeated_warnings import RateLimitedLog
+from corral.system.workers import guarded
 
 if TYPE_CHECKING:
     import asyncio
@@ -597,7 +598,7 @@ class LogManager:
         return lost
 
     def run_in_thread(self, directory: LogDirectory, job: Callable[[], None], done: Callable[[], None]) -> None:
-        """Run a job that uses a directory's disk, then ``done``. If the disk fails, the directory does.
+        """Run a job that uses a directory's disk, then ``done``. If the job fails, the directory does.
 
         A job that lacks file descriptors or memory is repeated.
         """
@@ -627,7 +628,7 @@ class LogManager:
                 self.run_in_thread(directory, job, done)
 
         directory.jobs.submitted += 1
-        self._workers[directory].submit(run, finish)
+        self._workers[directory].submit(*guarded(run, finish, directory.path, failure.append))
 
 
 def topic_id_of(opened: PartitionLog) -> bytes | None:

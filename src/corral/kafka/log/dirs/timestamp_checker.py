@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from corral.kafka.log.recovery.checked_times import check_next
 from corral.system.errors import StorageError, as_storage_error
+from corral.system.workers import guarded
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -88,7 +89,7 @@ class TimestampChecker:
             self._advance()
 
         self._is_busy = True
-        self._worker.submit(run, done)
+        self._worker.submit(*guarded(run, done, file.path, outcome.append))
 
     def _fail(self, opened: PartitionLog, error: StorageError) -> None:
         self._context.failed(opened.directory, error)

@@ -53,7 +53,8 @@ def guarded(
             on_error(StorageError(f"unexpected error: {unexpected[0]!r}", path))
         done()
         if unexpected:
-            raise unexpected[0]
+            # In the list, the error would form a cycle that keeps the job's files open.
+            raise unexpected.pop()
 
     return run, finish
 

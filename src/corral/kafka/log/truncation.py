@@ -178,10 +178,17 @@ class Truncation:
             self._run_aside(self._remove_copy, lambda: self._end("the log has changed during its truncation"))
         elif self._error is None:
             self._cut()
-        elif is_disk_full(self._error):
-            self._end(f"the log is not truncated until there is space to set its end aside: {self._error}")
         else:
-            self._fail(self._error)
+            self._give_up(self._error)
+
+    def _give_up(self, error: StorageError) -> None:
+        if self._kept:
+            # Nothing was cut, and each attempt makes its own copy.
+            self._run_aside(self._remove_copy, lambda: None)
+        if is_disk_full(error):
+            self._end(f"the log is not truncated until there is space to set its end aside: {error}")
+        else:
+            self._fail(error)
 
     def _remove_copy(self) -> None:
         with suppress(OSError):

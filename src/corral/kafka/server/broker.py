@@ -141,6 +141,8 @@ class Broker:
         await self._stack.aclose()
         await storage.restore_detector.record_stop()
         storage.logs.end_work()
+        # The last jobs report their results first: a directory whose sync has failed must not be marked as clean.
+        await asyncio.sleep(0)
         # The coordination service may run on the same event loop.
         await self._machine.run_aside(lambda: storage.logs.close(controller.broker_epoch))
 

@@ -240,11 +240,15 @@ class LogDirectory:
             self.write_checkpoints()
 
     def _current_logs(self) -> Sequence[tuple[PartitionKey, PartitionLog]]:
-        """The logs, for any thread.
+        """The logs, for any thread. Raises StorageError if the directory is offline.
 
         Iterating over items allocates, so a garbage collection can let the event loop add a log. ``dict`` is atomic.
         """
-        return tuple(dict(self.logs).items())
+        logs = tuple(dict(self.logs).items())
+        # A failure empties the table. A job that was queued before must not empty the checkpoints.
+        if self.failure is not None:
+            raise StorageError("the log directory is offline", self.path)
+        return logs
 
     def write_checkpoints(self) -> None:
         """Write down what the next start needs to know. It may run in a thread. Raises StorageError."""

@@ -600,7 +600,7 @@ class LogManager:
     def run_in_thread(self, directory: LogDirectory, job: Callable[[], None], done: Callable[[], None]) -> None:
         """Run a job that uses a directory's disk, then ``done``. If the job fails, the directory does.
 
-        A job that lacks file descriptors or memory is repeated.
+        A job whose system call lacks file descriptors or memory is repeated.
         """
         failure: list[StorageError] = []
 

@@ -337,10 +337,8 @@ class _Search:
         found = None
         try:
             if not self.replica_error() and partition_log.next_unchecked_segment() is not None:
-                is_checked = asyncio.Event()
-                partition_log.check_timestamps(is_checked.set)
                 async with asyncio.timeout_at(deadline):
-                    await is_checked.wait()
+                    await self._check_timestamps()
             reads, filesystem, offset = ColdReads(), partition_log.filesystem, 0
 
             def attempt(search: TimeSearch, budget: Budget) -> TimestampAndOffset | None:
@@ -369,6 +367,17 @@ class _Search:
             # The right record may be in the lost head, for which consumers still wait.
             return self._not_available()
         return self._result(found or _NOT_FOUND)
+
+    async def _check_timestamps(self) -> None:
+        """Raises StorageError if the largest timestamp is wanted, and the check has failed."""
+        partition_log = self.partition.log
+        end = partition_log.segments[-1].base_offset, partition_log.segments[-1].size
+        has_ended = asyncio.Event()
+        partition_log.check_timestamps(has_ended.set)
+        await has_ended.wait()
+        segment = partition_log.next_unchecked_segment() if self.wanted.timestamp == Time.LARGEST else None
+        if segment is not None and segment.checked_times and (segment.base_offset, segment.checked_times.size) < end:
+            raise StorageError("the timestamps could not be checked", partition_log.directory)
 
     def _timestamp(self) -> int:
         is_largest = self.wanted.timestamp == Time.LARGEST and not self.replica_error()

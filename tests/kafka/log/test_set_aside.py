@@ -1,5 +1,6 @@
 """What a follower cuts stays on its disk, within a limit."""
 
+import errno
 import logging
 import random
 from collections.abc import Callable
@@ -100,6 +101,35 @@ def test_a_full_disk_cuts_nothing(tmp_path: Path) -> None:
     disk.fail("pwrite", disk_full)
     assert "until there is space" in str(cut(log, 2))
     assert (len(everything(log)), set(tmp_path.iterdir())) == (10, files)
+
+
+@pytest.mark.parametrize(
+    ("call", "number", "is_kept"),
+    [
+        ("sync_directory", errno.ENOSPC, False),
+        ("sync_directory", errno.EMFILE, False),
+        ("sync_directory", errno.EIO, True),
+        ("sync_data", errno.ENOSPC, True),
+        ("sync_data", errno.EIO, True),
+    ],
+)
+def test_the_copy_of_a_failed_truncation_stays_only_if_the_disk_has_failed(
+    tmp_path, monkeypatch, call, number, is_kept
+):
+    disk, failures = FailingFileSystem(), []
+    log = filled(tmp_path, LogContext(filesystem=disk, failed=lambda _, error: failures.append(error)))
+    real = getattr(disk, call)
+
+    def fail_after_the_copy(argument):
+        if any(tmp_path.glob("*.committed")):
+            raise OSError(number, "planted")
+        real(argument)
+
+    monkeypatch.setattr(disk, call, fail_after_the_copy)
+    monkeypatch.setattr("corral.kafka.log.truncation._LARGE_BYTES", 0)
+    assert "planted" in str(cut(log, 2))
+    assert (len(everything(log)), any(tmp_path.glob("*.committed"))) == (10, is_kept)
+    assert bool(failures) == (is_kept or number == errno.EMFILE)
 
 
 def test_a_replica_that_is_elected_meanwhile_keeps_its_log(tmp_path: Path) -> None:

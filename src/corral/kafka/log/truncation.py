@@ -13,14 +13,14 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.log.files import LOG, OpenFile, OpenFiles, file_name
-from corral.kafka.log.flushing import Flush
+from corral.kafka.log.flushing import Flush, SyncError
 from corral.kafka.log.producer_state.replay import producers_after
 from corral.kafka.log.segment import Segment
 from corral.kafka.log.segments import find_cut
 from corral.kafka.log.set_aside import Kind, copy_durably, unused_name
 from corral.kafka.log.space import check_room
 from corral.system.disk.filesystem import remove_if_present
-from corral.system.errors import DiskError, StorageError, as_storage_error, is_disk_full
+from corral.system.errors import DiskError, StorageError, as_storage_error, is_disk_full, is_shortage
 from corral.system.workers import guarded
 
 if TYPE_CHECKING:
@@ -153,13 +153,18 @@ class Truncation:
                 check_room(self._directory, end - start, filesystem)
                 path = unused_name(self._directory / file_name(self._first_cut, LOG), self._kind_of(source))
                 file = OpenFile(filesystem, source)
-                copy_durably(file, start, end, path, filesystem, lambda: self._is_cancelled)
-                if path.exists():
-                    self._kept[path] = end - start
-                    if end - start > _LARGE_BYTES and hasattr(os, "posix_fadvise"):
-                        # Otherwise the event loop would have to drop these pages when it shortens the file.
+                try:
+                    copy_durably(file, start, end, path, filesystem, lambda: self._is_cancelled)
+                finally:
+                    if path.exists():
+                        self._kept[path] = end - start
+                if self._kept and end - start > _LARGE_BYTES and hasattr(os, "posix_fadvise"):
+                    # Otherwise the event loop would have to drop these pages when it shortens the file.
+                    try:
                         filesystem.sync_data(file.descriptor)
-                        os.posix_fadvise(file.descriptor, start, 0, os.POSIX_FADV_DONTNEED)
+                    except OSError as error:
+                        raise SyncError("sync the log", error, source) from error
+                    os.posix_fadvise(file.descriptor, start, 0, os.POSIX_FADV_DONTNEED)
                 if start > _LARGE_BYTES:
                     # The log's own segments are for the event loop.
                     rest = Segment(source.parent, int(source.stem), filesystem, OpenFiles(), sizes=(start, None, None))
@@ -185,12 +190,15 @@ class Truncation:
         if self._kept:
             # Nothing was cut, and each attempt makes its own copy.
             self._run_aside(self._remove_copy, lambda: None)
-        if is_disk_full(error):
+        if is_disk_full(error) and not _is_disk_failure(error):
             self._end(f"the log is not truncated until there is space to set its end aside: {error}")
         else:
             self._fail(error)
 
     def _remove_copy(self) -> None:
+        if _is_disk_failure(self._error):
+            # The copy may have records that the segment has lost.
+            return
         with suppress(OSError):
             for path in self._kept:
                 remove_if_present(path, self._context.filesystem)
@@ -282,6 +290,13 @@ class Truncation:
     def _end(self, problem: str | None) -> None:
         if not self._is_cancelled:
             self._done(problem)
+
+
+def _is_disk_failure(error: StorageError | None) -> bool:
+    """Whether a segment may have lost data. A failed sync can drop pages, whatever its cause."""
+    if isinstance(error, SyncError):
+        return True
+    return isinstance(error, DiskError) and not is_disk_full(error) and not is_shortage(error)
 
 
 def _has_records(segment: Segment, offsets: range, end: int) -> bool:

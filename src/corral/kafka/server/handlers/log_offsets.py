@@ -333,12 +333,12 @@ class _Search:
     async def search_records(self, work: BatchWork, deadline: float) -> ListOffsetsPartitionResponse:
         """Find a record by its time on this broker. Unchecked segments are waited for until the loop's ``deadline``."""
         partition_log = self.partition.log
-        upper_offset = self._upper_offset()
         found = None
         try:
             if not self.replica_error() and partition_log.next_unchecked_segment() is not None:
                 async with asyncio.timeout_at(deadline):
                     await self._check_timestamps()
+            upper_offset = self._upper_offset()
             reads, filesystem, offset = ColdReads(), partition_log.filesystem, 0
 
             def attempt(search: TimeSearch, budget: Budget) -> TimestampAndOffset | None:

@@ -376,10 +376,13 @@ class LogManager:
                 if is_new:
                     aside = path.with_name(marked_name(key, STRAY))
                     self._filesystem.rename(path, aside)
+                    self.moves.forget_replaced(key)
                     log.warning(
                         "%s belongs to an earlier topic with this name. It is kept as %s. %s", path, aside, KEPT
                     )
                     continue
+                if self.moves.is_replaced(key):
+                    raise StorageError("this is an old copy: the log has moved to a directory that is offline", path)
                 known = directory.last_stop(key)
                 last_stop = LastStop(start_offset=known.start_offset, manifests=known.manifests)
                 opened = self._open_log(directory, key, path, last_stop)

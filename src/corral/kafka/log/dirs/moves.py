@@ -143,10 +143,18 @@ class Moves:
         def synced() -> None:
             opened.end_flush(flush)
             self._logs.hooks.on_flushed(opened)
-            if self._replaced.get(key) is old_path:
+            if self._replaced.get(key) is old_path and move.target.failure is None:
                 self.remove_replaced(key)
 
         self._logs.run_in_thread(move.target, partial(flush.run, move.target.jobs.advance), synced)
+
+    def is_replaced(self, key: PartitionKey) -> bool:
+        """Whether the old files of a log that has moved are still there. They lack its later records."""
+        return key in self._replaced
+
+    def forget_replaced(self, key: PartitionKey) -> None:
+        """The old files of a log that has moved were set aside, and a new log may get their name."""
+        self._replaced.pop(key, None)
 
     def remove_replaced(self, key: PartitionKey) -> None:
         """Delete the old files of a log that has moved, if they are still there."""

@@ -381,11 +381,16 @@ class Cluster(Members[BrokerConfig]):
         known = self.topics()
         if topic not in known:
             raise ServerError(f"there is no topic {topic}; there are: {', '.join(known) or 'none'}")
-        found: list[StoredRecord] = []
-        for partition in range(known[topic]):
+        return [each for partition in range(known[topic]) for each in self._leader_records(topic, partition)]
+
+    def _leader_records(self, topic: str, partition: int) -> list[StoredRecord]:
+        deadline = time.monotonic() + timeouts.change_s()
+        while time.monotonic() < deadline:
             leader = self._members[self.leader(topic, partition)].backend
-            found += leader.call(broker_control.records, topic, (partition,))
-        return found
+            found = leader.call(broker_control.leader_records, topic, partition)
+            if found is not None:
+                return found
+        raise ServerError(f"cannot read the records of {topic}-{partition}: its leader keeps changing")
 
     def groups(self) -> dict[str, GroupInfo]:
         """All groups with their state and committed offsets, by group id, as their coordinators know them."""

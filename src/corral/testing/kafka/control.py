@@ -111,6 +111,16 @@ async def records(program: BrokerProgram, topic: str, partitions: Collection[int
     return found
 
 
+async def leader_records(program: BrokerProgram, topic: str, number: int) -> list[StoredRecord] | None:
+    """As :func:`records` for one partition. None unless this broker led it throughout: a follower may empty its log."""
+    partition = _broker(program).replicas.find(topic, number)
+    if partition is None or not partition.is_leader:
+        return None
+    epoch = partition.leader_epoch
+    found = await records(program, topic, (number,))
+    return found if partition.is_leader and partition.leader_epoch == epoch else None
+
+
 async def _committed_records(partition: Partition) -> list[StoredRecord]:
     """Leave out the records of aborted transactions, as consumers with ``read_committed`` do."""
     found: list[StoredRecord] = []

@@ -1,0 +1,19 @@
+"""A cluster's records come from a broker that still leads."""
+
+from unittest.mock import patch
+
+from confluent_kafka import Producer
+
+from corral.testing import Cluster
+
+
+def test_a_broker_that_no_longer_leads_gives_no_empty_list():
+    with Cluster(2) as cluster:
+        cluster.create_topic("t", replication_factor=1)
+        producer = Producer({"bootstrap.servers": cluster.bootstrap_servers})
+        producer.produce("t", b"value")
+        assert producer.flush(60) == 0
+        del producer
+        leader = cluster.leader("t")
+        with patch.object(cluster, "leader", side_effect=[3 - leader, leader]):
+            assert [each.value for each in cluster.records("t")] == [b"value"]

@@ -381,15 +381,18 @@ class Cluster(Members[BrokerConfig]):
         known = self.topics()
         if topic not in known:
             raise ServerError(f"there is no topic {topic}; there are: {', '.join(known) or 'none'}")
-        return [each for partition in range(known[topic]) for each in self._leader_records(topic, partition)]
+        wait_until = time.monotonic() + timeouts.change_s()
+        return [each for number in range(known[topic]) for each in self._leader_records(topic, number, wait_until)]
 
-    def _leader_records(self, topic: str, partition: int) -> list[StoredRecord]:
-        deadline = time.monotonic() + timeouts.change_s()
-        while time.monotonic() < deadline:
+    def _leader_records(self, topic: str, partition: int, wait_until: float) -> list[StoredRecord]:
+        """After ``wait_until``, a leader that is still catching up gives what consumers can read."""
+        backoff = Backoff.up_to(0.01, timeout_s=2 * timeouts.change_s())
+        while not backoff.expired:
             leader = self._members[self.leader(topic, partition)].backend
-            found = leader.call(broker_control.leader_records, topic, partition)
+            found = leader.call(broker_control.leader_records, topic, partition, time.monotonic() < wait_until)
             if found is not None:
                 return found
+            time.sleep(backoff.next())
         raise ServerError(f"cannot read the records of {topic}-{partition}: its leader keeps changing")
 
     def groups(self) -> dict[str, GroupInfo]:

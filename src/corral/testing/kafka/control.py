@@ -15,6 +15,7 @@ from corral.kafka.protocol.partitions import TopicPartition
 from corral.kafka.records.batch import read_records
 from corral.kafka.records.fetched import AbortedTransactions, whole_batches
 from corral.kafka.replication.coordinators import coordinator_partition
+from corral.kafka.replication.incomplete_leaders import awaited_offsets
 from corral.system import timeouts
 from corral.system.backoff import Backoff
 from corral.system.errors import StorageError
@@ -111,14 +112,27 @@ async def records(program: BrokerProgram, topic: str, partitions: Collection[int
     return found
 
 
-async def leader_records(program: BrokerProgram, topic: str, number: int) -> list[StoredRecord] | None:
-    """As :func:`records` for one partition. None unless this broker led it throughout: a follower may empty its log."""
+async def leader_records(program: BrokerProgram, topic: str, number: int, may_wait: bool) -> list[StoredRecord] | None:
+    """As :func:`records` for one partition. None unless this broker led it throughout: a follower may empty its log.
+
+    With ``may_wait``, also None while consumers are about to see more.
+    """
     partition = _broker(program).replicas.find(topic, number)
-    if partition is None or not partition.is_leader:
+    if partition is None or not partition.is_leader or (may_wait and _is_catching_up(partition)):
         return None
     epoch = partition.leader_epoch
     found = await records(program, topic, (number,))
     return found if partition.is_leader and partition.leader_epoch == epoch else None
+
+
+def _is_catching_up(partition: Partition) -> bool:
+    """Whether a new leader's high watermark will rise, or it may yet hand over to a replica without its gaps."""
+    if partition.is_behind_last_leader and partition.has_enough_replicas:
+        return True
+    is_replicated = len(partition.isr) == len(partition.replicas)
+    return (
+        is_replicated and awaited_offsets(partition, max(partition.start_offset, partition.lost_head_end)) is not None
+    )
 
 
 async def _committed_records(partition: Partition) -> list[StoredRecord]:

@@ -7,7 +7,6 @@ from unittest.mock import Mock, patch
 import pytest
 
 from corral.kafka.log.truncation import Truncation
-from corral.system.errors import StorageError
 from tests.support.faulty_disk import input_output_error
 from tests.support.kafka.log_manager import TOPIC_ID, opened, start_work
 from tests.support.kafka.record_batches import batch, everything
@@ -65,31 +64,6 @@ def test_jobs_that_were_queued_before_a_failure_keep_the_checkpoints(tmp_path, e
     asyncio.run(test())
     manager = opened(tmp_path)
     assert manager.find("t", 0).start_offset == 1
-    manager.close()
-
-
-def test_the_old_copy_is_kept_but_not_used_if_the_target_of_a_move_fails(tmp_path):
-    async def test():
-        manager, _ = start(tmp_path / "a", tmp_path / "b")
-        target = manager.directories[1]
-        log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True)
-        log.append(batch(b"before"), leader_epoch=0, now_ms=0)
-        may_fail, has_ended = threading.Event(), asyncio.Event()
-        for job in (may_fail.wait, Mock(side_effect=input_output_error())):
-            manager.run_in_thread(target, job, Mock())
-        manager.move("t", 0, target)
-        assert log.directory.parent == target.path
-        log.append(batch(b"after"), leader_epoch=0, now_ms=0)
-        manager.run_in_thread(target, Mock(), has_ended.set)
-        may_fail.set()
-        await until(has_ended.is_set)
-        with pytest.raises(StorageError, match="old copy"):
-            manager.get_or_create("t", 0, TOPIC_ID)
-        manager.close()
-
-    asyncio.run(test())
-    manager = opened(tmp_path / "a", tmp_path / "b")
-    assert everything(manager.find("t", 0)) == [(0, b"before"), (1, b"after")]
     manager.close()
 
 

@@ -15,6 +15,7 @@ from corral.kafka.log.checkpoints import PARTITION_METADATA, encode_topic_id, re
 from corral.kafka.log.cleaner.cleaner import Cleaner
 from corral.kafka.log.config import LogConfig
 from corral.kafka.log.context import LogContext
+from corral.kafka.log.dirs import old_copies
 from corral.kafka.log.dirs.directory import (
     DELETE,
     STRAY,
@@ -104,6 +105,9 @@ class LogManager:
         self._is_retry_due = False
         self.moves = Moves(self, self._trash, self._machine)
         self._unfinished_moves: list[tuple[PartitionKey, LogDirectory, Path]] = []
+        self._old_copies: list[tuple[PartitionKey, PartitionLog]] = []
+        self._unreadable: set[PartitionKey] = set()
+        """Partitions with a log that the start could not open."""
         self._wanted_directories: dict[PartitionKey, LogDirectory] = {}
         """For partitions that this broker does not have yet."""
         self._maintenance = Maintenance(self, self._context, self._trash, self._machine.clock)
@@ -141,6 +145,23 @@ class LogManager:
         if not usable:
             self._close_directories()
             raise error or StorageError("there is no log directory", Path())
+        for key, opened in self._old_copies:
+            if self.is_open(opened):
+                self._check_old_copy(key, opened)
+
+    def _check_old_copy(self, key: PartitionKey, opened: PartitionLog) -> None:
+        """Use the old copy of a moved log only if the new one cannot come back."""
+        if key in self._unreadable or any(each.failure is not None for each in self.directories):
+            log.error("%s: %s", opened.directory, old_copies.REFUSAL)
+            del self._logs[key], self.directory_of(opened).logs[key]
+            opened.release()
+            return
+        opened.has_lost_records = True
+        log.error(
+            "%s-%d had moved to another directory, but its log there is missing or incomplete. The old copy %s is "
+            "used, which lacks any records from offset %d on",
+            *(*key, opened.directory, opened.end_offset),
+        )
 
     def _load_logs(self, directory: LogDirectory) -> None:
         names, unfinished_moves, deleted = scan(directory.path)
@@ -150,6 +171,9 @@ class LogManager:
         for partition, path in names:
             other = self._logs.get(partition)
             last_stop = replace(directory.last_stop(partition), verify_bytes=_VERIFY_BYTES // len(names))
+            if (marked_start := old_copies.marked_start(path)) is not None:
+                # A clean stop does not sync an old copy.
+                last_stop = replace(last_stop, is_clean=False, start_offset=max(last_stop.start_offset, marked_start))
             try:
                 opened = self._open_log(directory, partition, path, last_stop, progress.checked)
             except DiskError:
@@ -157,8 +181,11 @@ class LogManager:
             except StorageError as error:
                 # One damaged log must not stop the others. Requests for its partition get an error.
                 log.error("Cannot open the log of %s-%d: %s", *partition, error)  # noqa: TRY400 - the message says it
+                self._unreadable.add(partition)
                 continue
             directory.restore(partition, opened)
+            if marked_start is not None:
+                self._old_copies.append((partition, opened))
             if other is not None:
                 self._choose(partition, other, opened)
             progress.opened()
@@ -167,16 +194,16 @@ class LogManager:
 
     def _choose(self, key: PartitionKey, first: PartitionLog, second: PartitionLog) -> None:
         """Keep one of two logs: the broker has ended while the log was moved from one directory to another."""
-        older, newer = sorted((first, second), key=lambda each: (each.leader_epochs.latest or 0, each.end_offset))
-        aside = self._set_aside(key, older, STRAY)
-        self._logs[key] = newer
+        chosen, other = old_copies.choose(first, second)
+        aside = self._set_aside(key, other, STRAY)
+        self._logs[key] = chosen
         log.warning(
             "%s-%d: there were two logs, because the broker has ended while one was moved. The one up to offset %d in "
             "%s is used. The other one, up to offset %d, is kept as %s. %s",
             *key,
-            newer.end_offset,
-            newer.directory,
-            older.end_offset,
+            chosen.end_offset,
+            chosen.directory,
+            other.end_offset,
             aside,
             KEPT,
         )
@@ -225,6 +252,7 @@ class LogManager:
         self._context.flush_soon = self._maintenance.flush_soon
         self._context.discard = self._trash.add
         self._maintenance.start(loop, self._reload, self._cleaner.choose)
+        self._unmark_old_copies()
         for key, directory, path in self._unfinished_moves:
             try:
                 self._restart_move(key, directory, path)
@@ -233,6 +261,16 @@ class LogManager:
         for _, each in self:
             self._maintenance.flush_if_due(each)
         self.advance()
+
+    def _unmark_old_copies(self) -> None:
+        """By now the integrity checkpoint says that those in use are incomplete."""
+        while self._old_copies:
+            _, opened = self._old_copies.pop()
+            if self.is_open(opened):
+                try:
+                    old_copies.unmark(opened.directory, self._filesystem)
+                except OSError as error:
+                    opened.disk_failed(error)
 
     def _restart_move(self, key: PartitionKey, directory: LogDirectory, copy: Path) -> None:
         """Begin an interrupted move again, because its copy was not synced. Without the original, the copy stays."""
@@ -381,8 +419,8 @@ class LogManager:
                         "%s belongs to an earlier topic with this name. It is kept as %s. %s", path, aside, KEPT
                     )
                     continue
-                if self.moves.is_replaced(key):
-                    raise StorageError("this is an old copy: the log has moved to a directory that is offline", path)
+                if self.moves.is_replaced(key) or old_copies.is_marked(path):
+                    raise StorageError(old_copies.REFUSAL, path)
                 known = directory.last_stop(key)
                 last_stop = LastStop(start_offset=known.start_offset, manifests=known.manifests)
                 opened = self._open_log(directory, key, path, last_stop)
@@ -467,6 +505,7 @@ class LogManager:
         path = aside.with_name(f"{topic}-{partition}")
         with self._using(directory, path):
             directory.forget(key)
+            old_copies.unmark(aside, self._filesystem)
             self._filesystem.rename(aside, path)
             self._filesystem.sync_directory(directory.path)
             return self._open_log(directory, key, path, LastStop(manifests=Manifests.STALE))

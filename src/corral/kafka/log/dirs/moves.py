@@ -7,6 +7,7 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from corral.kafka.log.dirs import old_copies
 from corral.kafka.log.dirs.directory import DELETE, marked_name
 from corral.kafka.log.dirs.moving import Move
 from corral.system.errors import DiskError
@@ -69,7 +70,11 @@ class Moves:
                 self._chunk_copied,
                 self._machine.clock.wall_ms(),
             )
-            self._enqueue(move)
+            if key in self._replaced:
+                # Wait for the sync of the last move. Until then, only its old copy would survive a power failure.
+                self._logs.run_in_thread(self._logs.directory_of(opened), lambda: None, partial(self._enqueue, move))
+            else:
+                self._enqueue(move)
 
     def _enqueue(self, move: Move) -> None:
         self._waiting.append(move)
@@ -137,6 +142,9 @@ class Moves:
         self._end_turn(key)
         move.target.logs[key] = old_directory.logs.pop(key)
         self._replaced[key] = old_path
+        filesystem = self._machine.filesystem
+        old_copies.mark(old_path, opened.start_offset, filesystem)
+        self._logs.run_in_thread(old_directory, partial(old_copies.sync_marker, old_path, filesystem), lambda: None)
         log.info("%s-%d has moved from %s to %s", *key, old_directory.path, move.target.path)
         flush = opened.begin_flush()
 
@@ -147,6 +155,8 @@ class Moves:
                 self.remove_replaced(key)
 
         self._logs.run_in_thread(move.target, partial(flush.run, move.target.jobs.advance), synced)
+        if opened.start_offset > opened.first_stored_offset:
+            opened.context.save_start(opened, lambda: None)
 
     def is_replaced(self, key: PartitionKey) -> bool:
         """Whether the old files of a log that has moved are still there. They lack its later records."""

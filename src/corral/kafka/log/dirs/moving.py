@@ -40,6 +40,10 @@ _NEW_COPY: Final = "this is the copy of a log that is being moved, and the origi
 RunInThread = Callable[[LogDirectory, Callable[[], None], Callable[[], None]], None]
 
 
+class _SourceError(StorageError):
+    """The original cannot be read, which says nothing about the target's disk."""
+
+
 class Move:
     """One log on its way to another directory."""
 
@@ -90,6 +94,9 @@ class Move:
         """Copy some more in the thread, or the rest at once."""
         if self.is_cancelled:
             return
+        if isinstance(self._problem, _SourceError) and self.source.truncations != self._truncations:
+            # The file was truncated while it was read. The copy begins again.
+            self._problem = None
         try:
             if self._problem is not None:
                 raise self._problem
@@ -140,7 +147,10 @@ class Move:
             if not self._is_begun:
                 self.copy.restart_at(self.source.end_offset, reason=_NEW_COPY)
             return
-        data = piece.file.read(piece.position, piece.size)
+        try:
+            data = piece.file.read(piece.position, piece.size)
+        except (StorageError, OSError) as error:
+            raise _SourceError(f"cannot read the log ({error})", self.source.directory) from error
         if not self._is_begun:
             # The first batch may begin before the first offset that can be read.
             self.copy.restart_at(BatchHeader.at(data).base_offset, reason=_NEW_COPY)
@@ -155,14 +165,18 @@ class Move:
             if self._unsynced_bytes >= _UNSYNCED_BYTES:
                 self.copy.flush()
                 self._unsynced_bytes = 0
-        except AppendError as error:
-            # The log has a damaged batch. Its disk may be the reason for the move, but a copy would hide the damage.
+        except (AppendError, _SourceError) as error:
+            # The log is damaged. Its disk may be the reason for the move, but a copy would hide the damage.
             self._problem = error
         except (StorageError, OSError) as error:
             if not is_shortage(error):
                 raise
             # The copy may be half written, so this job cannot be repeated.
             self._problem = error
+        except Exception as error:
+            # Only the copy was written, so the other logs of the target are intact.
+            log.exception("Cannot copy %s-%d", *self.partition)
+            self._problem = StorageError(f"unexpected error: {error!r}", self.copy.directory)
         finally:
             self.copy.release()
 

@@ -1,0 +1,89 @@
+"""The files that a log leaves behind when it moves to another directory.
+
+They stay until the new files are synced, and lack the records that are acknowledged meanwhile. A marker file tells the
+next start so, which may not see the new files.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from corral.kafka.log.checkpoints import PARTITION_METADATA, read_topic_id
+from corral.kafka.log.recovery.gaps import KnownDamage, merge_gaps
+from corral.kafka.log.segment import NO_OFFSET
+from corral.system.disk.filesystem import remove_if_present, replace_file
+from corral.system.errors import DiskError
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from corral.kafka.log.partition_log import PartitionLog
+    from corral.system.disk.filesystem import FileSystem
+
+log = logging.getLogger(__name__)
+
+MARKER: Final = "corral-moved"
+"""Holds the start offset, because the checkpoints of the old directory no longer do."""
+REFUSAL: Final = (
+    "this is an old copy: the log has moved to another directory, and is offline there. To go on without its later "
+    "records, remove the failed directory from log.dirs, or move the damaged log away, and restart the broker"
+)
+
+
+def mark(path: Path, start_offset: int, filesystem: FileSystem) -> None:
+    """Mark an old copy if its disk allows it. A full or failing disk is a usual reason for a move."""
+    try:
+        replace_file(path / MARKER, b"%d\n" % start_offset, filesystem, sync=False)
+    except DiskError as error:
+        log.warning("%s; if this old copy is left over, the next start cannot tell it from the log", error)
+
+
+def sync_marker(path: Path, filesystem: FileSystem) -> None:
+    """It runs in a thread, so the copy may be deleted already. Raises OSError."""
+    with suppress(FileNotFoundError):
+        filesystem.sync_directory(path)
+
+
+def unmark(path: Path, filesystem: FileSystem) -> None:
+    """An old copy is the log again. Raises OSError."""
+    remove_if_present(path / MARKER, filesystem)
+
+
+def marked_start(path: Path) -> int | None:
+    """The start offset of an old copy; None for any other log. Raises OSError."""
+    try:
+        return int((path / MARKER).read_bytes())
+    except FileNotFoundError:
+        return None
+    except ValueError:
+        # A power failure has left only the name.
+        return 0
+
+
+def is_marked(path: Path) -> bool:
+    """Whether a directory has an old copy. Raises OSError."""
+    return marked_start(path) is not None
+
+
+def choose(first: PartitionLog, second: PartitionLog) -> tuple[PartitionLog, PartitionLog]:
+    """Of two logs of a partition, the one to use and the other one. Raises StorageError, OSError."""
+    old, new = sorted((first, second), key=lambda each: not is_marked(each.directory))
+    topic_ids = {read_topic_id(each.directory / PARTITION_METADATA) for each in (old, new)} - {None}
+    if len(topic_ids) > 1 and is_marked(old.directory):
+        return new, old
+    behind, ahead = sorted((old, new), key=lambda each: (each.leader_epochs.latest or 0, each.end_offset))
+    start = ahead.start_offset
+    if ahead.has_lost_records and _intact_offsets(behind, start) > _intact_offsets(ahead, start):
+        behind.has_lost_records = True
+        return behind, ahead
+    return ahead, behind
+
+
+def _intact_offsets(opened: PartitionLog, start: int) -> int:
+    """How many offsets from ``start`` on a log has, without its lost head and its gaps."""
+    start, end = max(start, opened.start_offset, opened.lost_head_end), opened.end_offset
+    found = KnownDamage.read(opened.directory)._replace(gap_offset=opened.gap_offset).gaps
+    gaps = merge_gaps((first, end if after == NO_OFFSET else min(after, end)) for first, after in found)
+    return len(range(start, end)) - sum(len(range(max(first, start), after)) for first, after in gaps)

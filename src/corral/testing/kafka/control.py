@@ -117,22 +117,22 @@ async def leader_records(program: BrokerProgram, topic: str, number: int, may_wa
 
     With ``may_wait``, also None while consumers are about to see more.
     """
-    partition = _broker(program).replicas.find(topic, number)
-    if partition is None or not partition.is_leader or (may_wait and _is_catching_up(partition)):
+    broker = _broker(program)
+    partition = broker.replicas.find(topic, number)
+    if partition is None or not partition.is_leader or (may_wait and _is_catching_up(broker, partition)):
         return None
     epoch = partition.leader_epoch
     found = await records(program, topic, (number,))
     return found if partition.is_leader and partition.leader_epoch == epoch else None
 
 
-def _is_catching_up(partition: Partition) -> bool:
+def _is_catching_up(broker: Broker, partition: Partition) -> bool:
     """Whether a new leader's high watermark will rise, or it may yet hand over to a replica without its gaps."""
-    if partition.is_behind_last_leader and partition.has_enough_replicas:
+    # A replica that has just restarted is not in the ISR yet.
+    alive = sum(map(broker.metadata.is_alive, partition.replicas))
+    if partition.is_behind_last_leader and alive >= partition.min_isr:
         return True
-    is_replicated = len(partition.isr) == len(partition.replicas)
-    return (
-        is_replicated and awaited_offsets(partition, max(partition.start_offset, partition.lost_head_end)) is not None
-    )
+    return alive > 1 and awaited_offsets(partition, max(partition.start_offset, partition.lost_head_end)) is not None
 
 
 async def _committed_records(partition: Partition) -> list[StoredRecord]:

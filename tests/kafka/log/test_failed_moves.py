@@ -1,13 +1,16 @@
 """A move between log directories during which the source or the target fails."""
 
 import asyncio
+import errno
 import shutil
 import threading
 from unittest.mock import Mock, patch
 
 import pytest
 
+from corral.kafka.log.dirs import old_copies
 from corral.kafka.log.dirs.moving import Move
+from corral.system.disk.filesystem import REAL
 from corral.system.errors import StorageError
 from tests.support.faulty_disk import input_output_error
 from tests.support.kafka.log_manager import TOPIC_ID, opened, start_work
@@ -39,7 +42,8 @@ def paths(tmp_path):
     paths = tmp_path / "a", tmp_path / "b"
 
     async def fail():
-        manager, log = start(*paths, values=(b"deleted", b"one", b"two"))
+        manager, log = start(*paths, values=())
+        log.append(batch(b"deleted", b"one", b"two"), leader_epoch=0, now_ms=0)
         log.advance_high_watermark(3)
         log.delete_before(1, "a test")
         target, has_ended = manager.directories[1], asyncio.Event()
@@ -70,7 +74,8 @@ def test_the_old_copy_is_not_used_while_the_target_is_offline(paths, order):
     paths[1].unlink()
     away.rename(paths[1])
     manager = opened(*paths[::order])
-    assert everything(manager.find("t", 0)) == [*OLD, (3, b"after")]
+    log = manager.find("t", 0)
+    assert (log.start_offset, everything(log)[-3:]) == (1, [*OLD, (3, b"after")])
     manager.close()
 
 
@@ -85,7 +90,7 @@ async def test_the_old_copy_counts_as_incomplete_if_the_new_one_is_lost(paths, o
         manager = opened(*paths[::order])
         start_work(manager)
         log = manager.get_or_create("t", 0, TOPIC_ID)
-        assert (everything(log), log.has_lost_records) == (OLD, is_first_start)
+        assert (log.start_offset, everything(log)[-2:], log.has_lost_records) == (1, OLD, is_first_start)
         manager.close()
 
 
@@ -123,4 +128,40 @@ async def test_a_move_begins_again_if_the_log_is_truncated_while_it_is_read(tmp_
     may_copy.set()
     await until(lambda: not manager.moves.running)
     assert (log.directory, everything(log)) == (tmp_path / "b/t-0", [(0, b"kept")])
+    manager.close()
+
+
+def test_a_full_disk_takes_the_marker(tmp_path):
+    with patch.object(old_copies, "write_fully", side_effect=OSError(errno.ENOSPC, "full")):
+        old_copies.mark(tmp_path, 5, REAL)
+    assert old_copies.is_marked(tmp_path)
+
+
+async def test_a_moved_log_does_not_get_the_start_offset_of_a_deleted_one(tmp_path):
+    paths = tmp_path / "a", tmp_path / "b"
+    manager, log = start(*paths, values=(b"deleted", b"deleted"))
+    log.advance_high_watermark(2)
+    log.delete_before(1)
+    manager.directories[0].write_checkpoints()
+    manager.delete("t", 0)
+    manager.move("t", 0, manager.directories[1])
+    manager.get_or_create("t", 0, b"n" * 16, is_new=True).append(batch(b"new"), leader_epoch=0, now_ms=0)
+    manager.move("t", 0, manager.directories[0])
+    await until(lambda: not (paths[1] / "t-0").exists())
+    manager.abandon()
+    manager = opened(*paths)
+    assert everything(manager.find("t", 0)) == [(0, b"new")]
+    manager.close()
+
+
+@pytest.mark.parametrize("wanted", ["a", "b"])
+def test_the_topic_id_decides_between_two_logs(tmp_path, wanted):
+    for name in "ab":
+        manager = opened(tmp_path / name)
+        manager.get_or_create("t", 0, name.encode() * 16).append(batch(name.encode()), leader_epoch=0, now_ms=0)
+        manager.close()
+    opened(tmp_path / "a", tmp_path / "b").close()
+    manager = opened(tmp_path / "a", tmp_path / "b")
+    assert everything(manager.get_or_create("t", 0, wanted.encode() * 16)) == [(0, wanted.encode())]
+    assert len(list(tmp_path.glob("*/t-0.*-stray"))) == 1
     manager.close()

@@ -213,6 +213,8 @@ class Cluster:
         if topic is None:
             topic = self.topics[name] = Topic(name, assignment.topic_id or self._new_topic_id(), version)
             topic.unwritten = assignment.topic_id is None
+            # An earlier topic with this name may have been on a failed disk.
+            self._offline -= {each for each in self._offline if each[0] == name}
         elif version <= topic.version:
             return
         topic.version, topic.known_bytes = version, 0

@@ -157,6 +157,7 @@ class Replicas:
                 return self._refuse("open", topic, state.partition_index, error)
             partition = Partition(topic, state.partition_index, topic_id, partition_log, self.broker_id)
             partition.tells_followers = self.tells_followers
+            self._offline.discard((topic, state.partition_index))
             self._names[topic_id] = topic
             self.topics.setdefault(topic, {})[state.partition_index] = partition
             self._by_log[partition_log] = partition
@@ -279,8 +280,9 @@ class Replicas:
             except StorageError as error:
                 log.warning("cannot delete partition %s-%d: %s", topic, index, error)
                 return ErrorCode.KAFKA_STORAGE_ERROR
-            for listener in self.on_deleted:
-                listener(topic)
+            finally:
+                for listener in self.on_deleted:
+                    listener(topic)
         return ErrorCode.NONE
 
     def _remove(self, partition: Partition, code: ErrorCode) -> None:

@@ -98,6 +98,7 @@ def find_topics(logs: LogManager) -> list[LocalTopic]:
     aside: dict[tuple[str, bytes | None], dict[int, Path]] = defaultdict(dict)
     for (name, index), opened in logs:
         in_place[name, topic_id_of(opened)][index] = opened
+    logs.duplicates.set_undecided_aside()
     paths = [path for directory in logs.directories for path in directory.path.glob(f"*{STRAY}")]
     # Of several logs of one partition, the largest counts.
     for path in sorted(paths, key=_size):

@@ -23,6 +23,7 @@ from corral.kafka.log.dirs.directory import (
     marked_name,
     partition_of,
 )
+from corral.kafka.log.dirs.duplicates import Duplicates
 from corral.kafka.log.dirs.maintenance import Maintenance
 from corral.kafka.log.dirs.moves import Moves
 from corral.kafka.log.dirs.ports import NO_BROKER, LogHooks
@@ -105,9 +106,7 @@ class LogManager:
         self._is_retry_due = False
         self.moves = Moves(self, self._trash, self._machine)
         self._unfinished_moves: list[tuple[PartitionKey, LogDirectory, Path]] = []
-        self._old_copies: list[tuple[PartitionKey, PartitionLog]] = []
-        self._unreadable: set[PartitionKey] = set()
-        """Partitions with a log that the start could not open."""
+        self.duplicates = Duplicates(self, self._logs, self._filesystem)
         self._wanted_directories: dict[PartitionKey, LogDirectory] = {}
         """For partitions that this broker does not have yet."""
         self._maintenance = Maintenance(self, self._context, self._trash, self._machine.clock)
@@ -145,23 +144,7 @@ class LogManager:
         if not usable:
             self._close_directories()
             raise error or StorageError("there is no log directory", Path())
-        for key, opened in self._old_copies:
-            if self.is_open(opened):
-                self._check_old_copy(key, opened)
-
-    def _check_old_copy(self, key: PartitionKey, opened: PartitionLog) -> None:
-        """Use the old copy of a moved log only if the new one cannot come back."""
-        if key in self._unreadable or any(each.failure is not None for each in self.directories):
-            log.error("%s: %s", opened.directory, old_copies.REFUSAL)
-            del self._logs[key], self.directory_of(opened).logs[key]
-            opened.release()
-            return
-        opened.has_lost_records = True
-        log.error(
-            "%s-%d had moved to another directory, but its log there is missing or incomplete. The old copy %s is "
-            "used, which lacks any records from offset %d on",
-            *(*key, opened.directory, opened.end_offset),
-        )
+        self.duplicates.check_old_copies()
 
     def _load_logs(self, directory: LogDirectory) -> None:
         names, unfinished_moves, deleted = scan(directory.path)
@@ -181,32 +164,16 @@ class LogManager:
             except StorageError as error:
                 # One damaged log must not stop the others. Requests for its partition get an error.
                 log.error("Cannot open the log of %s-%d: %s", *partition, error)  # noqa: TRY400 - the message says it
-                self._unreadable.add(partition)
+                self.duplicates.unreadable.add(partition)
                 continue
             directory.restore(partition, opened)
             if marked_start is not None:
-                self._old_copies.append((partition, opened))
+                self.duplicates.old_copies.append((partition, opened))
             if other is not None:
-                self._choose(partition, other, opened)
+                self.duplicates.choose(partition, other, opened)
             progress.opened()
         if names:
             log.info("%s: %d logs are open", directory.path, len(names))
-
-    def _choose(self, key: PartitionKey, first: PartitionLog, second: PartitionLog) -> None:
-        """Keep one of two logs: the broker has ended while the log was moved from one directory to another."""
-        chosen, other = old_copies.choose(first, second)
-        aside = self._set_aside(key, other, STRAY)
-        self._logs[key] = chosen
-        log.warning(
-            "%s-%d: there were two logs, because the broker has ended while one was moved. The one up to offset %d in "
-            "%s is used. The other one, up to offset %d, is kept as %s. %s",
-            *key,
-            chosen.end_offset,
-            chosen.directory,
-            other.end_offset,
-            aside,
-            KEPT,
-        )
 
     def _open_log(
         self,
@@ -252,7 +219,7 @@ class LogManager:
         self._context.flush_soon = self._maintenance.flush_soon
         self._context.discard = self._trash.add
         self._maintenance.start(loop, self._reload, self._cleaner.choose)
-        self._unmark_old_copies()
+        self.duplicates.unmark_old_copies()
         for key, directory, path in self._unfinished_moves:
             try:
                 self._restart_move(key, directory, path)
@@ -261,16 +228,6 @@ class LogManager:
         for _, each in self:
             self._maintenance.flush_if_due(each)
         self.advance()
-
-    def _unmark_old_copies(self) -> None:
-        """By now the integrity checkpoint says that those in use are incomplete."""
-        while self._old_copies:
-            _, opened = self._old_copies.pop()
-            if self.is_open(opened):
-                try:
-                    old_copies.unmark(opened.directory, self._filesystem)
-                except OSError as error:
-                    opened.disk_failed(error)
 
     def _restart_move(self, key: PartitionKey, directory: LogDirectory, copy: Path) -> None:
         """Begin an interrupted move again, because its copy was not synced. Without the original, the copy stays."""
@@ -377,6 +334,7 @@ class LogManager:
                 "use the log yet", OSError(errno.EMFILE, "it is being reloaded"), Path("{}-{}".format(*key))
             )
         try:
+            self.duplicates.resolve(key, topic_id)
             opened = self._logs.get(key) or self._reopen(key, is_new=is_new)
             if opened is not None and any(topic_id):
                 known_id = topic_id_of(opened)
@@ -412,12 +370,7 @@ class LogManager:
             with self._using(directory, path):
                 _refuse_other_case(path)
                 if is_new:
-                    aside = path.with_name(marked_name(key, STRAY))
-                    self._filesystem.rename(path, aside)
-                    self.moves.forget_replaced(key)
-                    log.warning(
-                        "%s belongs to an earlier topic with this name. It is kept as %s. %s", path, aside, KEPT
-                    )
+                    self.duplicates.keep_closed_aside(key, path)
                     continue
                 if self.moves.is_replaced(key) or old_copies.is_marked(path):
                     raise StorageError(old_copies.REFUSAL, path)
@@ -431,9 +384,8 @@ class LogManager:
     def _create(self, key: PartitionKey, topic_id: bytes, *, is_new: bool, syncs_id: bool = False) -> PartitionLog:
         """Create an empty log. Raises StorageError."""
         usable = [directory for directory in self.directories if directory.failure is None]
-        if not is_new and len(usable) < len(self.directories):
-            failed = next(directory for directory in self.directories if directory.failure is not None)
-            raise StorageError("the log may be in this directory, whose disk has failed", failed.path)
+        if not is_new:
+            self._require_all_directories()
         if not usable:
             raise StorageError("no log directory is left", self.directories[0].path)
         # If all are cordoned, one has to take the log anyway: the controller has assigned the partition already.
@@ -444,11 +396,18 @@ class LogManager:
         path = directory.path / "{}-{}".format(*key)
         with self._using(directory, path):
             directory.forget(key)
+            self.moves.forget_replaced(key)
             created = self._open_log(directory, key, path, LastStop(is_clean=True))
             created.was_missing = not is_new
             if any(topic_id):
                 self._write_topic_id(created, topic_id, sync=syncs_id)
         return created
+
+    def _require_all_directories(self) -> None:
+        """Raise StorageError if a log that was not found may exist."""
+        for directory in self.directories:
+            if directory.failure is not None:
+                raise StorageError("the log may be in this directory, whose disk has failed", directory.path)
 
     @contextmanager
     def _using(self, directory: LogDirectory, path: Path) -> Iterator[None]:
@@ -479,6 +438,9 @@ class LogManager:
                 *(deleted.directory, deleted.start_offset, deleted.end_offset),
             )
             self._trash.add([self._set_aside(key, deleted, DELETE)], deleted.config.file_delete_delay_ms)
+        elif key not in self._reloads:
+            # After an error, the controller leaves a tombstone for the time when the disk is back.
+            self._require_all_directories()
 
     def delete_closed(self, key: PartitionKey, path: Path) -> None:
         """Delete the directory of a log that was set aside, or is not open. Raises OSError."""

@@ -135,6 +135,7 @@ class Moves:
         opened = move.source
         old_path = opened.directory
         old_directory = self._logs.directory_of(opened)
+        move.target.forget(key)
         move.copy_topic_id()
         move.copy.move_to(move.target.path / old_path.name)
         opened.take_over(move.copy)
@@ -163,7 +164,7 @@ class Moves:
         return key in self._replaced
 
     def forget_replaced(self, key: PartitionKey) -> None:
-        """The old files of a log that has moved were set aside, and a new log may get their name."""
+        """The old files of a log that has moved were set aside or deleted, and a new log may get their name."""
         self._replaced.pop(key, None)
 
     def remove_replaced(self, key: PartitionKey) -> None:

@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING, Final
 from corral.kafka.log.checkpoints import PARTITION_METADATA, read_topic_id
 from corral.kafka.log.recovery.gaps import KnownDamage, merge_gaps
 from corral.kafka.log.segment import NO_OFFSET
-from corral.system.disk.filesystem import remove_if_present, replace_file
-from corral.system.errors import DiskError
+from corral.system.disk.filesystem import remove_if_present, write_fully
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -35,9 +34,14 @@ REFUSAL: Final = (
 def mark(path: Path, start_offset: int, filesystem: FileSystem) -> None:
     """Mark an old copy if its disk allows it. A full or failing disk is a usual reason for a move."""
     try:
-        replace_file(path / MARKER, b"%d\n" % start_offset, filesystem, sync=False)
-    except DiskError as error:
-        log.warning("%s; if this old copy is left over, the next start cannot tell it from the log", error)
+        # Not through a temporary file: the name is what matters, and it needs no free block.
+        descriptor = filesystem.create(path / MARKER)
+        try:
+            write_fully(filesystem, descriptor, b"%d\n" % start_offset, 0)
+        finally:
+            filesystem.close(descriptor)
+    except OSError as error:
+        log.warning("Cannot write %s, which marks the old copy until it is deleted: %s", path / MARKER, error)
 
 
 def sync_marker(path: Path, filesystem: FileSystem) -> None:
@@ -58,7 +62,7 @@ def marked_start(path: Path) -> int | None:
     except FileNotFoundError:
         return None
     except ValueError:
-        # A power failure has left only the name.
+        # A power failure or a full disk has left only the name.
         return 0
 
 
@@ -70,15 +74,28 @@ def is_marked(path: Path) -> bool:
 def choose(first: PartitionLog, second: PartitionLog) -> tuple[PartitionLog, PartitionLog]:
     """Of two logs of a partition, the one to use and the other one. Raises StorageError, OSError."""
     old, new = sorted((first, second), key=lambda each: not is_marked(each.directory))
-    topic_ids = {read_topic_id(each.directory / PARTITION_METADATA) for each in (old, new)} - {None}
-    if len(topic_ids) > 1 and is_marked(old.directory):
-        return new, old
+    if is_marked(old.directory):
+        if have_different_topics(old, new):
+            return new, old
+        _inherit_start(new, old)
     behind, ahead = sorted((old, new), key=lambda each: (each.leader_epochs.latest or 0, each.end_offset))
     start = ahead.start_offset
     if ahead.has_lost_records and _intact_offsets(behind, start) > _intact_offsets(ahead, start):
         behind.has_lost_records = True
         return behind, ahead
     return ahead, behind
+
+
+def have_different_topics(first: PartitionLog, second: PartitionLog) -> bool:
+    """Whether two logs have different topic ids. Raises StorageError."""
+    return len({read_topic_id(each.directory / PARTITION_METADATA) for each in (first, second)} - {None}) > 1
+
+
+def _inherit_start(new: PartitionLog, old: PartitionLog) -> None:
+    """The new directory may not have checkpointed the start offset. In a later epoch, offsets may have been reused."""
+    if new.start_offset < old.start_offset <= new.end_offset and new.leader_epochs.latest == old.leader_epochs.latest:
+        new.advance_high_watermark(max(new.high_watermark, old.start_offset))
+        new.delete_before(old.start_offset, "they were deleted before the log was moved")
 
 
 def _intact_offsets(opened: PartitionLog, start: int) -> int:

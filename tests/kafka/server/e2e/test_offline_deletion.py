@@ -1,0 +1,31 @@
+"""A topic is deleted and created again while its log directory is offline."""
+
+from unittest.mock import Mock
+
+from corral.kafka.protocol.messages.topics import DeleteTopicsRequest
+from tests.support.faulty_disk import input_output_error
+from tests.support.kafka.running_broker import KafkaConnection, run, running_broker, values_of
+from tests.support.waiting import until
+
+
+def test_the_new_topic_keeps_its_records_when_the_disk_is_back(tmp_path):
+    settings = {"log_dirs": f"{tmp_path / 'a'},{tmp_path / 'b'}"}
+
+    async def test():
+        async with running_broker(tmp_path, **settings) as services, await KafkaConnection.open(services) as client:
+            await client.create_topic("t")
+            await client.produce("t", b"old", b"old")
+            logs = services.broker.logs
+            failed = logs.directory_of(logs.find("t", 0))
+            logs.run_in_thread(failed, Mock(side_effect=input_output_error()), Mock())
+            await until(lambda: not services.broker.metadata.has_leaders("t", [0]))
+            deleted = await client.ask(DeleteTopicsRequest(topic_names=["t"], timeout_ms=60_000), 4)
+            assert deleted.responses[0].error_code == 0
+            await client.create_topic("t")
+            assert (await client.produce("t", b"new")).error_code == 0
+        async with running_broker(tmp_path, **settings) as services, await KafkaConnection.open(services) as client:
+            await until(lambda: (partition := services.broker.replicas.find("t", 0)) and partition.is_leader)
+            assert values_of(await client.fetch("t")) == [(0, b"new")]
+            assert all(path.name.endswith("-delete") for path in failed.path.glob("t-0*"))
+
+    run(test())

@@ -14,7 +14,7 @@ from corral.kafka.log.dirs.directory import LOCK_FILE
 from corral.kafka.log.dirs.manager import LogManager
 from corral.kafka.metadata.registration import create_persistent_znodes, find_cluster_id
 from corral.kafka.metadata.znodes import BROKERS, CLUSTER_ID, encode_cluster_id
-from corral.kafka.server.log_recovery import Recovery, RecoveryError
+from corral.kafka.server.log_recovery import Recovery, RecoveryError, resolve_duplicates
 from corral.node.node import Node
 from corral.ops.processes.broker_services import make_services
 from corral.system.clock import Clock
@@ -68,6 +68,7 @@ async def recover_topics(
         for directory in logs.directories:
             if directory.failure is not None:
                 raise directory.failure
+        await resolve_duplicates(zookeeper, logs)
         recovery = Recovery(zookeeper, config, broker_id, logs, Clock().wall_ms(), reporter.info)
         await recovery.run(topics, new_name, partitions or 0)
     return broker_id, recovery.is_complete

@@ -158,10 +158,30 @@ async def test_a_moved_log_does_not_get_the_start_offset_of_a_deleted_one(tmp_pa
 def test_the_topic_id_decides_between_two_logs(tmp_path, wanted):
     for name in "ab":
         manager = opened(tmp_path / name)
-        manager.get_or_create("t", 0, name.encode() * 16).append(batch(name.encode()), leader_epoch=0, now_ms=0)
+        log = manager.get_or_create("t", 0, name.encode() * 16)
+        for value in (b"deleted", name.encode()):
+            log.append(batch(value), leader_epoch=0, now_ms=0)
+        log.advance_high_watermark(2)
+        log.delete_before(1)
         manager.close()
     opened(tmp_path / "a", tmp_path / "b").close()
     manager = opened(tmp_path / "a", tmp_path / "b")
-    assert everything(manager.get_or_create("t", 0, wanted.encode() * 16)) == [(0, wanted.encode())]
+    assert everything(manager.get_or_create("t", 0, wanted.encode() * 16)) == [(1, wanted.encode())]
     assert len(list(tmp_path.glob("*/t-0.*-stray"))) == 1
+    manager.close()
+
+
+async def test_the_old_copy_stays_until_the_start_offset_is_checkpointed(tmp_path):
+    paths = tmp_path / "a", tmp_path / "b"
+    manager, log = start(*paths, values=())
+    log.append(batch(b"deleted", b"kept"), leader_epoch=0, now_ms=0)
+    log.advance_high_watermark(2)
+    log.delete_before(1)
+    target = manager.directories[1]
+    with patch.object(target, "_write", side_effect=input_output_error()):
+        manager.move("t", 0, target)
+        await until(lambda: target.failure)
+        manager.close()
+    manager = opened(*paths)
+    assert manager.find("t", 0).start_offset == 1
     manager.close()

@@ -92,13 +92,22 @@ class _Election(NamedTuple):
         return cls(content["leader_epoch"], tuple(content["newest"]), tuple(content["brokers"]))
 
 
+async def resolve_duplicates(zookeeper: Client, logs: LogManager) -> None:
+    """Let the metadata decide between logs of different topics with one name, as the controller would."""
+    for key in tuple(logs.duplicates.undecided):
+        try:
+            topic_id = TopicAssignment.decode(key[0], (await zookeeper.get(topic_path(key[0]))).data).topic_id
+        except NoNodeError:
+            topic_id = None
+        logs.duplicates.resolve(key, topic_id)
+
+
 def find_topics(logs: LogManager) -> list[LocalTopic]:
     """The topics in the log directories. Of several with one name, those with logs in place come first."""
     in_place: dict[tuple[str, bytes | None], dict[int, PartitionLog]] = defaultdict(dict)
     aside: dict[tuple[str, bytes | None], dict[int, Path]] = defaultdict(dict)
     for (name, index), opened in logs:
         in_place[name, topic_id_of(opened)][index] = opened
-    logs.duplicates.set_undecided_aside()
     paths = [path for directory in logs.directories for path in directory.path.glob(f"*{STRAY}")]
     # Of several logs of one partition, the largest counts.
     for path in sorted(paths, key=_size):

@@ -2,13 +2,18 @@
 
 from unittest.mock import Mock
 
+import pytest
+
 from corral.kafka.protocol.messages.topics import DeleteTopicsRequest
+from corral.ops.processes.broker_arguments import BrokerArguments
+from corral.ops.recovery import recover_topics
 from tests.support.faulty_disk import input_output_error
 from tests.support.kafka.running_broker import KafkaConnection, run, running_broker, values_of
 from tests.support.waiting import until
 
 
-def test_the_new_topic_keeps_its_records_when_the_disk_is_back(tmp_path):
+@pytest.mark.parametrize("recovers", [False, True])
+def test_the_new_topic_keeps_its_records_when_the_disk_is_back(tmp_path, recovers):
     settings = {"log_dirs": f"{tmp_path / 'a'},{tmp_path / 'b'}"}
 
     async def test():
@@ -23,6 +28,11 @@ def test_the_new_topic_keeps_its_records_when_the_disk_is_back(tmp_path):
             assert deleted.responses[0].error_code == 0
             await client.create_topic("t")
             assert (await client.produce("t", b"new")).error_code == 0
+            await client.create_topic("other")
+        if recovers:
+            overrides = (f"log.dirs={settings['log_dirs']}",)
+            arguments = BrokerArguments(port=0, data_dir=str(tmp_path), zookeeper_port=0, overrides=overrides)
+            await recover_topics(Mock(), arguments, ["other"], None, None, new_cluster=False)
         async with running_broker(tmp_path, **settings) as services, await KafkaConnection.open(services) as client:
             await until(lambda: (partition := services.broker.replicas.find("t", 0)) and partition.is_leader)
             assert values_of(await client.fetch("t")) == [(0, b"new")]

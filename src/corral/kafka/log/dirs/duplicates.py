@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from corral.kafka.log.checkpoints import PARTITION_METADATA, read_topic_id
 from corral.kafka.log.dirs import old_copies
-from corral.kafka.log.dirs.directory import STRAY, LogDirectory, marked_name
+from corral.kafka.log.dirs.directory import STRAY, marked_name
 from corral.kafka.log.dirs.startup import KEPT
 from corral.system.errors import DiskError
 
@@ -32,8 +32,11 @@ class Duplicates:
         self.old_copies: list[tuple[PartitionKey, PartitionLog]] = []
         self.unreadable: set[PartitionKey] = set()
         """Partitions with a log that the start could not open."""
-        self._undecided: dict[PartitionKey, list[tuple[LogDirectory, Path]]] = {}
-        """Closed logs with the name of an open one, but another topic id. Only the controller knows the right one."""
+        self.undecided: dict[PartitionKey, list[PartitionLog]] = {}
+        """Logs with the name of one in use, but another topic id. Only the metadata can tell the right one.
+
+        They stay in the tables of their directories, so that the checkpoints keep their offsets.
+        """
         self._logs = logs
         self._in_use = in_use
         self._filesystem = filesystem
@@ -41,11 +44,11 @@ class Duplicates:
     def choose(self, key: PartitionKey, first: PartitionLog, second: PartitionLog) -> None:
         """Keep one of two logs open. Raises StorageError, OSError."""
         chosen, other = old_copies.choose(first, second)
-        self._close(key, other)
         if old_copies.have_different_topics(chosen, other):
             log.warning("%s and %s belong to different topics with one name", chosen.directory, other.directory)
-            self._undecided.setdefault(key, []).append((self._logs.directory_of(other), other.directory))
+            self.undecided.setdefault(key, []).append(other)
         else:
+            self._close(key, other)
             other.move_to(other.directory.with_name(marked_name(key, STRAY)))
             log.warning(
                 "%s-%d: there were two logs, because the broker has ended while one was moved. The one up to offset %d "
@@ -55,19 +58,22 @@ class Duplicates:
         self._in_use[key] = chosen
 
     def _close(self, key: PartitionKey, opened: PartitionLog) -> None:
-        del self._in_use[key], self._logs.directory_of(opened).logs[key]
+        if self._in_use.get(key) is opened:
+            del self._in_use[key]
+        del self._logs.directory_of(opened).logs[key]
         opened.release()
 
     def check_old_copies(self) -> None:
         """All directories are loaded. An old copy is used only if the new log cannot come back."""
         for key, opened in self.old_copies:
-            if not self._logs.is_open(opened):
+            if opened.is_released:
                 continue
             if key in self.unreadable or any(each.failure is not None for each in self._logs.directories):
                 log.error("%s: %s", opened.directory, old_copies.REFUSAL)
                 self._close(key, opened)
-            else:
-                opened.has_lost_records = True
+                continue
+            opened.has_lost_records = True
+            if self._logs.is_open(opened):
                 log.error(
                     "%s-%d had moved to another directory, but its log there is missing or incomplete. The old copy %s "
                     "is used, which lacks any records from offset %d on",
@@ -78,36 +84,45 @@ class Duplicates:
         """Call it when the integrity checkpoint says that those in use are incomplete."""
         while self.old_copies:
             key, opened = self.old_copies.pop()
-            if key in self._in_use:
+            if (kept := self._in_use.get(key) if opened.is_released else opened) is not None:
                 # Only the marker may have had the start offset.
-                opened.context.save_start(self._in_use[key], lambda: None)
-            if self._logs.is_open(opened):
+                kept.context.save_start(kept, lambda: None)
+            if not opened.is_released:
                 try:
                     old_copies.unmark(opened.directory, self._filesystem)
                 except OSError as error:
                     opened.disk_failed(error)
 
-    def resolve(self, key: PartitionKey, topic_id: bytes) -> None:
-        """Keep the log with this topic id, or else the open one, and set the others aside. Raises StorageError."""
-        for directory, path in self._undecided.get(key, ()):
-            try:
-                if directory.failure is not None or not path.exists():
-                    continue
-                if read_topic_id(path / PARTITION_METADATA) != topic_id:
-                    self.keep_closed_aside(key, path)
-                elif key in self._in_use:
-                    self._logs.keep_aside(*key)
-            except OSError as error:
-                raise DiskError("set the log aside", error, path) from error
-        self._undecided.pop(key, None)
+    def resolve(self, key: PartitionKey, topic_id: bytes | None) -> PartitionLog | None:
+        """Use the log with this topic id, and set the others aside. Raises StorageError.
 
-    def set_undecided_aside(self) -> None:
-        """Keep the open logs, because there is no controller to ask. Raises StorageError."""
-        for key in tuple(self._undecided):
-            self.resolve(key, b"")
+        Returns the log if it was not in use before. If no log has the id, the one in use stays.
+        """
+        adopted = None
+        for other in self.undecided.get(key, ()):
+            if other.is_released or self._in_use.get(key) is other:
+                continue
+            if read_topic_id(other.directory / PARTITION_METADATA) == topic_id:
+                if key in self._in_use:
+                    self._logs.keep_aside(*key)
+                self._in_use[key] = adopted = other
+            else:
+                self.keep_closed_aside(key, other.directory)
+        self.undecided.pop(key, None)
+        return adopted
 
     def keep_closed_aside(self, key: PartitionKey, path: Path) -> None:
-        """Free the name of a closed log that belongs to an earlier topic. Raises OSError."""
+        """Free the name of a log that belongs to an earlier topic, and is not in use. Raises StorageError."""
         aside = path.with_name(marked_name(key, STRAY))
-        self._filesystem.rename(path, aside)
+        try:
+            self._filesystem.rename(path, aside)
+        except OSError as error:
+            raise DiskError("rename the directory", error, path) from error
+        self.forget(key, path)
         log.warning("%s belongs to an earlier topic with this name. It is kept as %s. %s", path, aside, KEPT)
+
+    def forget(self, key: PartitionKey, path: Path) -> None:
+        """Close the undecided log in ``path``, if there is one. Its files are gone or offline."""
+        for other in self.undecided.get(key, ()):
+            if other.directory == path and not other.is_released and self._in_use.get(key) is not other:
+                self._close(key, other)

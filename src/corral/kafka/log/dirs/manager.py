@@ -334,7 +334,8 @@ class LogManager:
                 "use the log yet", OSError(errno.EMFILE, "it is being reloaded"), Path("{}-{}".format(*key))
             )
         try:
-            self.duplicates.resolve(key, topic_id)
+            if (adopted := self.duplicates.resolve(key, topic_id)) is not None and self._config_of is not None:
+                self.configure(adopted, self._config_of(topic))
             opened = self._logs.get(key) or self._reopen(key, is_new=is_new)
             if opened is not None and any(topic_id):
                 known_id = topic_id_of(opened)
@@ -449,6 +450,7 @@ class LogManager:
             return
         marked = path.with_name(marked_name(key, DELETE))
         self._filesystem.rename(path, marked)
+        self.duplicates.forget(key, path)
         self._trash.add([marked])
 
     def keep_aside(self, topic: str, partition: int) -> Path:
@@ -590,6 +592,8 @@ class LogManager:
             self._on_failure(directory.path, lost)
 
     def _forget_logs(self, directory: LogDirectory) -> list[PartitionKey]:
+        for key, opened in tuple(directory.logs.items()):
+            self.duplicates.forget(key, opened.directory)
         for key, move in tuple(self.moves.running.items()):
             if move.target is directory or key in directory.logs:
                 self.moves.cancel(key)

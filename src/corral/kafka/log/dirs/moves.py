@@ -152,12 +152,17 @@ class Moves:
         def synced() -> None:
             opened.end_flush(flush)
             self._logs.hooks.on_flushed(opened)
+            if opened.start_offset > opened.first_stored_offset:
+                # So far, only the old copy's marker has the start offset.
+                opened.context.save_start(opened, remove_old)
+            else:
+                remove_old()
+
+        def remove_old() -> None:
             if self._replaced.get(key) is old_path and move.target.failure is None:
                 self.remove_replaced(key)
 
         self._logs.run_in_thread(move.target, partial(flush.run, move.target.jobs.advance), synced)
-        if opened.start_offset > opened.first_stored_offset:
-            opened.context.save_start(opened, lambda: None)
 
     def is_replaced(self, key: PartitionKey) -> bool:
         """Whether the old files of a log that has moved are still there. They lack its later records."""

@@ -68,7 +68,7 @@ async def recover_topics(
         for directory in logs.directories:
             if directory.failure is not None:
                 raise directory.failure
-        await resolve_duplicates(zookeeper, logs)
+        await resolve_duplicates(zookeeper, logs, topics)
         recovery = Recovery(zookeeper, config, broker_id, logs, Clock().wall_ms(), reporter.info)
         await recovery.run(topics, new_name, partitions or 0)
     return broker_id, recovery.is_complete

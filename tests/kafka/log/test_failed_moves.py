@@ -4,6 +4,7 @@ import asyncio
 import errno
 import shutil
 import threading
+from itertools import permutations
 from unittest.mock import Mock, patch
 
 import pytest
@@ -178,10 +179,25 @@ async def test_the_old_copy_stays_until_the_start_offset_is_checkpointed(tmp_pat
     log.advance_high_watermark(2)
     log.delete_before(1)
     target = manager.directories[1]
+    await until(lambda: target.jobs.finished == target.jobs.submitted)
     with patch.object(target, "_write", side_effect=input_output_error()):
         manager.move("t", 0, target)
         await until(lambda: target.failure)
         manager.close()
     manager = opened(*paths)
     assert manager.find("t", 0).start_offset == 1
+    manager.close()
+
+
+@pytest.mark.parametrize("order", list(permutations("abc")))
+@pytest.mark.parametrize("has_tombstone", [False, True])
+def test_the_new_copy_wins_beside_the_log_of_a_deleted_topic(paths, tmp_path, order, has_tombstone):
+    manager = opened(tmp_path / "c")
+    manager.get_or_create("t", 0, b"c" * 16).append(batch(b"earlier topic"), leader_epoch=9, now_ms=0)
+    manager.close()
+    manager = opened(*(tmp_path / name for name in order))
+    if has_tombstone:
+        manager.delete("t", 0)
+    log = manager.find("t", 0) if has_tombstone else manager.get_or_create("t", 0, TOPIC_ID)
+    assert (log.directory.parent, log.start_offset, log.end_offset) == (paths[1], 1, 4)
     manager.close()

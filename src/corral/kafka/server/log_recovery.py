@@ -92,13 +92,13 @@ class _Election(NamedTuple):
         return cls(content["leader_epoch"], tuple(content["newest"]), tuple(content["brokers"]))
 
 
-async def resolve_duplicates(zookeeper: Client, logs: LogManager) -> None:
-    """Let the metadata decide between logs of different topics with one name, as the controller would."""
-    for key in tuple(logs.duplicates.undecided):
+async def resolve_duplicates(zookeeper: Client, logs: LogManager, wanted: Collection[str]) -> None:
+    """Decide between logs of different topics with one name: by the metadata, or else by an id among ``wanted``."""
+    for key, others in tuple(logs.duplicates.undecided.items()):
         try:
             topic_id = TopicAssignment.decode(key[0], (await zookeeper.get(topic_path(key[0]))).data).topic_id
         except NoNodeError:
-            topic_id = None
+            topic_id = next((each for each in map(topic_id_of, others) if each and uuid_text(each) in wanted), None)
         logs.duplicates.resolve(key, topic_id)
 
 

@@ -42,20 +42,40 @@ class Duplicates:
         self._filesystem = filesystem
 
     def choose(self, key: PartitionKey, first: PartitionLog, second: PartitionLog) -> None:
-        """Keep one of two logs open. Raises StorageError, OSError."""
-        chosen, other = old_copies.choose(first, second)
-        if old_copies.have_different_topics(chosen, other):
-            log.warning("%s and %s belong to different topics with one name", chosen.directory, other.directory)
-            self.undecided.setdefault(key, []).append(other)
+        """A ``second`` log was opened. Keep one log of each topic, and use one. Raises StorageError, OSError."""
+        logs = [first, *self._waiting(key)]
+        twin = next((each for each in logs if not old_copies.have_different_topics(each, second)), None)
+        if twin is None:
+            log.warning("%s and %s belong to different topics with one name", first.directory, second.directory)
+            logs[:1] = old_copies.choose(first, second)
         else:
-            self._close(key, other)
-            other.move_to(other.directory.with_name(marked_name(key, STRAY)))
-            log.warning(
-                "%s-%d: there were two logs, because the broker has ended while one was moved. The one up to offset %d "
-                "in %s is used. The other one, up to offset %d, is kept as %s. %s",
-                *(*key, chosen.end_offset, chosen.directory, other.end_offset, other.directory, KEPT),
-            )
-        self._in_use[key] = chosen
+            logs[logs.index(twin)] = self._keep_one(key, twin, second)
+        self._in_use[key] = logs[0]
+        if len(logs) > 1:
+            self.undecided[key] = logs[1:]
+
+    def _keep_one(self, key: PartitionKey, first: PartitionLog, second: PartitionLog) -> PartitionLog:
+        chosen, other = old_copies.choose(first, second)
+        self._close(key, other)
+        other.move_to(other.directory.with_name(marked_name(key, STRAY)))
+        log.warning(
+            "%s-%d: there were two logs, because the broker has ended while one was moved. The one up to offset %d in "
+            "%s is used. The other one, up to offset %d, is kept as %s. %s",
+            *(*key, chosen.end_offset, chosen.directory, other.end_offset, other.directory, KEPT),
+        )
+        return chosen
+
+    def _waiting(self, key: PartitionKey) -> list[PartitionLog]:
+        """The undecided logs that were neither closed nor taken into use since."""
+        in_use = self._in_use.get(key)
+        return [each for each in self.undecided.get(key, ()) if not each.is_released and each is not in_use]
+
+    def promote(self, key: PartitionKey) -> PartitionLog | None:
+        """The log in use was deleted. Let an undecided one take its place, and return it."""
+        other = next(iter(self._waiting(key)), None)
+        if other is not None:
+            self._in_use[key] = other
+        return other
 
     def _close(self, key: PartitionKey, opened: PartitionLog) -> None:
         if self._in_use.get(key) is opened:
@@ -71,9 +91,8 @@ class Duplicates:
             if key in self.unreadable or any(each.failure is not None for each in self._logs.directories):
                 log.error("%s: %s", opened.directory, old_copies.REFUSAL)
                 self._close(key, opened)
-                continue
-            opened.has_lost_records = True
-            if self._logs.is_open(opened):
+            else:
+                opened.has_lost_records = True
                 log.error(
                     "%s-%d had moved to another directory, but its log there is missing or incomplete. The old copy %s "
                     "is used, which lacks any records from offset %d on",
@@ -99,9 +118,7 @@ class Duplicates:
         Returns the log if it was not in use before. If no log has the id, the one in use stays.
         """
         adopted = None
-        for other in self.undecided.get(key, ()):
-            if other.is_released or self._in_use.get(key) is other:
-                continue
+        for other in self._waiting(key):
             if read_topic_id(other.directory / PARTITION_METADATA) == topic_id:
                 if key in self._in_use:
                     self._logs.keep_aside(*key)
@@ -123,6 +140,6 @@ class Duplicates:
 
     def forget(self, key: PartitionKey, path: Path) -> None:
         """Close the undecided log in ``path``, if there is one. Its files are gone or offline."""
-        for other in self.undecided.get(key, ()):
-            if other.directory == path and not other.is_released and self._in_use.get(key) is not other:
+        for other in self._waiting(key):
+            if other.directory == path:
                 self._close(key, other)

@@ -334,8 +334,7 @@ class LogManager:
                 "use the log yet", OSError(errno.EMFILE, "it is being reloaded"), Path("{}-{}".format(*key))
             )
         try:
-            if (adopted := self.duplicates.resolve(key, topic_id)) is not None and self._config_of is not None:
-                self.configure(adopted, self._config_of(topic))
+            self._refresh_config(topic, self.duplicates.resolve(key, topic_id))
             opened = self._logs.get(key) or self._reopen(key, is_new=is_new)
             if opened is not None and any(topic_id):
                 known_id = topic_id_of(opened)
@@ -427,6 +426,11 @@ class LogManager:
         opened.config = config
         self._maintenance.flush_if_due(opened)
 
+    def _refresh_config(self, topic: str, opened: PartitionLog | None) -> None:
+        """A log that was not in use has missed the changes of its topic's settings."""
+        if opened is not None and self._config_of is not None:
+            self.configure(opened, self._config_of(topic))
+
     def delete(self, topic: str, partition: int) -> None:
         """Delete the log of a partition. Its files go after ``file.delete.delay.ms``. Raises StorageError."""
         key = topic, partition
@@ -439,6 +443,7 @@ class LogManager:
                 *(deleted.directory, deleted.start_offset, deleted.end_offset),
             )
             self._trash.add([self._set_aside(key, deleted, DELETE)], deleted.config.file_delete_delay_ms)
+            self._refresh_config(topic, self.duplicates.promote(key))
         elif key not in self._reloads:
             # After an error, the controller leaves a tombstone for the time when the disk is back.
             self._require_all_directories()

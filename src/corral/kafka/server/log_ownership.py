@@ -274,12 +274,12 @@ class LogOwnership:
                 if replicas.find(*key) is not None:
                     # A later message of the controller has given the log a role meanwhile.
                     topic.partition_states.remove(state)
-                elif self._logs.find(*key) is doubtful[key] and not _belongs_to(doubtful[key], topic_ids[key[0]]):
+                elif (opened := self._logs.find(*key)) is not None and not _belongs_to(opened, topic_ids[key[0]]):
                     state.delete_partition = False
                     log.warning(
                         "%s is not deleted with the topic %s, because it belongs to an earlier topic with this name. "
                         "`corral recover BROKER_ARGUMENTS` makes a topic of it again",
-                        *(doubtful[key].directory, key[0]),
+                        *(opened.directory, key[0]),
                     )
         done(replicas.apply_stop_replica(request))
 

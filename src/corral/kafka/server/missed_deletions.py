@@ -144,7 +144,7 @@ class MissedDeletions:
         opened = None if stray else self._logs.find(*key)
         if topic_id is None:
             # A power failure can take the id. That is no evidence, but a new topic must not adopt the records.
-            if opened is not None and self._replicas.find(*key) is None:
+            if opened is not None and opened.directory == path and self._replicas.find(*key) is None:
                 (self._logs.keep_aside if opened.end_offset else self._logs.delete)(*key)
         elif topic_id in deleted:
             log.info("Deleting %s: its topic was deleted while this broker was away", path)

@@ -1,19 +1,22 @@
 """A topic is deleted and created again while its log directory is offline."""
 
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from corral.kafka.log.dirs.manager import topic_id_of
 from corral.kafka.protocol.messages.topics import DeleteTopicsRequest
+from corral.kafka.server.log_ownership import LogOwnership
 from corral.ops.processes.broker_arguments import BrokerArguments
 from corral.ops.recovery import recover_topics
 from tests.support.faulty_disk import input_output_error
+from tests.support.kafka.log_manager import opened
 from tests.support.kafka.running_broker import KafkaConnection, run, running_broker, values_of
 from tests.support.waiting import until
 
 
-@pytest.mark.parametrize("recovers", [False, True])
-def test_the_new_topic_keeps_its_records_when_the_disk_is_back(tmp_path, recovers):
+@pytest.mark.parametrize(("recovers", "loses_id"), [(False, False), (True, False), (False, True)])
+def test_the_new_topic_keeps_its_records_when_the_disk_is_back(tmp_path, recovers, loses_id):
     settings = {"log_dirs": f"{tmp_path / 'a'},{tmp_path / 'b'}"}
 
     async def test():
@@ -29,6 +32,8 @@ def test_the_new_topic_keeps_its_records_when_the_disk_is_back(tmp_path, recover
             await client.create_topic("t")
             assert (await client.produce("t", b"new")).error_code == 0
             await client.create_topic("other")
+        if loses_id:
+            (failed.path / "t-0/partition.metadata").unlink()
         if recovers:
             overrides = (f"log.dirs={settings['log_dirs']}",)
             arguments = BrokerArguments(port=0, data_dir=str(tmp_path), zookeeper_port=0, overrides=overrides)
@@ -36,6 +41,22 @@ def test_the_new_topic_keeps_its_records_when_the_disk_is_back(tmp_path, recover
         async with running_broker(tmp_path, **settings) as services, await KafkaConnection.open(services) as client:
             await until(lambda: (partition := services.broker.replicas.find("t", 0)) and partition.is_leader)
             assert values_of(await client.fetch("t")) == [(0, b"new")]
-            assert all(path.name.endswith("-delete") for path in failed.path.glob("t-0*"))
+            assert all(path.name.endswith("-stray" if loses_id else "-delete") for path in failed.path.glob("t-0*"))
 
     run(test())
+
+
+async def test_a_waiting_stop_replica_spares_the_next_log_with_the_name(tmp_path):
+    for name in "ab":
+        logs = opened(tmp_path / name)
+        logs.get_or_create("t", 0, name.encode() * 16)
+        logs.close()
+    logs = opened(tmp_path / "a", tmp_path / "b")
+    first, state = logs.find("t", 0), Mock(partition_index=0, delete_partition=True)
+    ownership = Mock(_logs=logs, _read_topic_id=AsyncMock(return_value=topic_id_of(first)))
+    ownership._replicas.find.return_value = None
+    logs.delete("t", 0)
+    request = Mock(topic_states=[Mock(topic_name="t", partition_states=[state])])
+    await LogOwnership._stop_doubtful(ownership, request, {("t", 0): first}, Mock())
+    assert not state.delete_partition
+    logs.close()

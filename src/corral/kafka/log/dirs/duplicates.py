@@ -71,8 +71,9 @@ class Duplicates:
         return [each for each in self.undecided.get(key, ()) if not each.is_released and each is not in_use]
 
     def promote(self, key: PartitionKey) -> PartitionLog | None:
-        """The log in use was deleted. Let an undecided one take its place, and return it."""
-        other = next(iter(self._waiting(key)), None)
+        """The log in use was deleted. Let an undecided one take its place, and return it. Raises StorageError."""
+        # A log without an id would get that of the next topic with this name.
+        other = next((each for each in self._waiting(key) if read_topic_id(each.directory / PARTITION_METADATA)), None)
         if other is not None:
             self._in_use[key] = other
         return other
@@ -119,7 +120,7 @@ class Duplicates:
         """
         adopted = None
         for other in self._waiting(key):
-            if read_topic_id(other.directory / PARTITION_METADATA) == topic_id:
+            if topic_id is not None and read_topic_id(other.directory / PARTITION_METADATA) == topic_id:
                 if key in self._in_use:
                     self._logs.keep_aside(*key)
                 self._in_use[key] = adopted = other

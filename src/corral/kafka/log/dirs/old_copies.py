@@ -87,8 +87,11 @@ def choose(first: PartitionLog, second: PartitionLog) -> tuple[PartitionLog, Par
 
 
 def have_different_topics(first: PartitionLog, second: PartitionLog) -> bool:
-    """Whether two logs have different topic ids. Raises StorageError."""
-    return len({read_topic_id(each.directory / PARTITION_METADATA) for each in (first, second)} - {None}) > 1
+    """Whether two logs have different topic ids. Only a move explains a missing id. Raises StorageError, OSError."""
+    topic_ids = {read_topic_id(each.directory / PARTITION_METADATA) for each in (first, second)}
+    if is_marked(first.directory) or is_marked(second.directory):
+        topic_ids.discard(None)
+    return len(topic_ids) > 1
 
 
 def _inherit_start(new: PartitionLog, old: PartitionLog) -> None:

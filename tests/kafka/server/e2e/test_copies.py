@@ -106,6 +106,7 @@ def test_a_copy_has_the_offsets_of_the_other_cluster(tmp_path: Path) -> None:
             await cluster.stop(leader)
             (other,) = cluster.brokers
             await until(lambda: cluster.leaders("copy")[other] == [other])
+            await until(lambda: not cluster.brokers[other].replicas.find("copy", 0).is_behind_last_leader)
             async with await KafkaConnection.connect(cluster.ports[other]) as client:
                 assert values_of(await client.fetch("copy", 2)) == [*expected, (11, b"new")]
                 assert (await client.fetch("copy", 1)).error_code == ErrorCode.OFFSET_OUT_OF_RANGE

@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import os
 import shutil
 import threading
 from itertools import permutations
@@ -13,6 +14,7 @@ from corral.kafka.log.dirs import old_copies
 from corral.kafka.log.dirs.moving import Move
 from corral.system.disk.filesystem import REAL
 from corral.system.errors import StorageError
+from corral.system.host import Machine
 from tests.support.faulty_disk import input_output_error
 from tests.support.kafka.log_manager import TOPIC_ID, opened, start_work
 from tests.support.kafka.record_batches import batch, everything
@@ -200,4 +202,33 @@ def test_the_new_copy_wins_beside_the_log_of_a_deleted_topic(paths, tmp_path, or
         manager.delete("t", 0)
     log = manager.find("t", 0) if has_tombstone else manager.get_or_create("t", 0, TOPIC_ID)
     assert (log.directory.parent, log.start_offset, log.end_offset) == (paths[1], 1, 4)
+    manager.close()
+
+
+@pytest.mark.parametrize("order", ["ab", "ba"])
+@pytest.mark.parametrize(("without_id", "used"), [("123", "123"), ("1x3", "1x3"), ("x23", "x23"), ("xyz", "12")])
+def test_a_common_batch_shows_that_a_log_without_id_is_a_copy(tmp_path, order, without_id, used):
+    for name, values in (("a", "12"), ("b", without_id)):
+        manager = opened(tmp_path / name)
+        for value in values:
+            manager.get_or_create("t", 0, TOPIC_ID).append(batch(value.encode()), leader_epoch=0, now_ms=0)
+        manager.close()
+    (tmp_path / "b/t-0/partition.metadata").write_bytes(b"")
+    manager = opened(*(tmp_path / name for name in order))
+    assert b"".join(value for _, value in everything(manager.get_or_create("t", 0, TOPIC_ID))) == used.encode()
+    manager.close()
+
+
+async def test_a_topic_id_is_synced_while_a_directory_is_offline(tmp_path):
+    synced = set()
+    filesystem = Mock(wraps=REAL, sync_data=lambda descriptor: synced.add(os.fstat(descriptor).st_ino))
+    manager = opened(tmp_path / "a", tmp_path / "b", machine=Machine(filesystem=filesystem))
+    start_work(manager)
+    failed, healthy = manager.directories
+    manager.run_in_thread(failed, Mock(side_effect=input_output_error()), Mock())
+    await until(lambda: failed.failure)
+    synced.clear()
+    log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True, is_in_sync=True)
+    await until(lambda: healthy.jobs.finished == healthy.jobs.submitted)
+    assert (log.directory / "partition.metadata").stat().st_ino in synced
     manager.close()

@@ -14,11 +14,13 @@ from corral.kafka.log.checkpoints import PARTITION_METADATA, read_topic_id
 from corral.kafka.log.recovery.gaps import KnownDamage, merge_gaps
 from corral.kafka.log.segment import NO_OFFSET
 from corral.system.disk.filesystem import remove_if_present, write_fully
+from corral.system.errors import StorageError
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from corral.kafka.log.partition_log import PartitionLog
+    from corral.kafka.records.batch import BatchHeader
     from corral.system.disk.filesystem import FileSystem
 
 log = logging.getLogger(__name__)
@@ -87,11 +89,27 @@ def choose(first: PartitionLog, second: PartitionLog) -> tuple[PartitionLog, Par
 
 
 def have_different_topics(first: PartitionLog, second: PartitionLog) -> bool:
-    """Whether two logs have different topic ids. Only a move explains a missing id. Raises StorageError, OSError."""
+    """Whether two logs have different topic ids. A copy may lack its id. Raises StorageError, OSError."""
     topic_ids = {read_topic_id(each.directory / PARTITION_METADATA) for each in (first, second)}
-    if is_marked(first.directory) or is_marked(second.directory):
-        topic_ids.discard(None)
+    if None in topic_ids and (is_marked(first.directory) or is_marked(second.directory) or _share_batch(first, second)):
+        return False
     return len(topic_ids) > 1
+
+
+def _share_batch(first: PartitionLog, second: PartitionLog) -> bool:
+    """Whether both have the same first or last common batch. Compaction changes the one, a truncation the other."""
+    offsets = max(first.start_offset, second.start_offset), min(first.end_offset, second.end_offset) - 1
+    return any((header := _header_at(first, each)) and header == _header_at(second, each) for each in offsets)
+
+
+def _header_at(opened: PartitionLog, offset: int) -> BatchHeader | None:
+    # An error would take the directory offline that is being loaded, which may be the healthy one.
+    with suppress(StorageError, OSError):
+        for segment in reversed(opened.segments):
+            if segment.base_offset <= offset:
+                found = segment.find(offset)
+                return None if found is None else next((header for _, header in segment.headers(found[0])), None)
+    return None
 
 
 def _inherit_start(new: PartitionLog, old: PartitionLog) -> None:

@@ -2,7 +2,6 @@
 
 import asyncio
 import errno
-import os
 import shutil
 import threading
 from itertools import permutations
@@ -220,15 +219,24 @@ def test_a_common_batch_shows_that_a_log_without_id_is_a_copy(tmp_path, order, w
 
 
 async def test_a_topic_id_is_synced_while_a_directory_is_offline(tmp_path):
-    synced = set()
-    filesystem = Mock(wraps=REAL, sync_data=lambda descriptor: synced.add(os.fstat(descriptor).st_ino))
+    synced, names = set(), {}
+
+    def open_file(path):
+        names[descriptor := REAL.open(path)] = path
+        return descriptor
+
+    filesystem = Mock(wraps=REAL, open=open_file, sync_data=lambda descriptor: synced.add(names.pop(descriptor, None)))
     manager = opened(tmp_path / "a", tmp_path / "b", machine=Machine(filesystem=filesystem))
     start_work(manager)
     failed, healthy = manager.directories
     manager.run_in_thread(failed, Mock(side_effect=input_output_error()), Mock())
     await until(lambda: failed.failure)
-    synced.clear()
-    log = manager.get_or_create("t", 0, TOPIC_ID, is_new=True, is_in_sync=True)
-    await until(lambda: healthy.jobs.finished == healthy.jobs.submitted)
-    assert (log.directory / "partition.metadata").stat().st_ino in synced
+    logs = [manager.get_or_create("t", index, TOPIC_ID, is_new=True, is_in_sync=True) for index in range(5)]
+    manager.delete("t", 2)
+    del logs[2]
+    ids = {log.directory / "partition.metadata" for log in logs}
+    synced_before_next_job = []
+    manager.run_in_thread(healthy, lambda: synced_before_next_job.extend(ids & synced), Mock())
+    await until(lambda: ids <= synced)
+    assert len(synced_before_next_job) == 1
     manager.close()

@@ -43,6 +43,7 @@ class Maintenance:
         self._clock = clock
         self._flushing: dict[PartitionLog, bool] = {}
         """Logs that are being synced. True: more was written meanwhile that has to be synced, too."""
+        self._flush_queues: dict[LogDirectory, deque[PartitionLog]] = {}
         self._saving: dict[LogDirectory, list[Callable[[], None]]] = {}
         """Directories whose start offsets are being written, with the callers that need another write."""
         self._renewing: set[LogDirectory] = set()
@@ -141,6 +142,25 @@ class Maintenance:
 
         directory = self._logs.directory_of(opened)
         self._logs.run_in_thread(directory, partial(flush.run, directory.jobs.advance), done)
+
+    def flush_in_turn(self, opened: PartitionLog) -> None:
+        """Sync a log that no request waits for. They go one at a time, so that many do not delay the other jobs."""
+        directory = self._logs.directory_of(opened)
+        if directory in self._flush_queues:
+            self._flush_queues[directory].append(opened)
+        else:
+            self._flush_queues[directory] = deque([opened])
+            self._flush_next(directory)
+
+    def _flush_next(self, directory: LogDirectory) -> None:
+        queue = self._flush_queues[directory]
+        while queue and self._loop is not None:
+            if self._logs.is_open(opened := queue.popleft()):
+                self.flush_soon(opened)
+                # Jobs run in order, so this one ends after the sync.
+                self._logs.run_in_thread(directory, lambda: None, partial(self._flush_next, directory))
+                return
+        del self._flush_queues[directory]
 
     def sync_cut(self, opened: PartitionLog, needs_checkpoints: bool, done: Callable[[], None]) -> None:
         """Sync a log that was truncated. Raises StorageError.

@@ -401,9 +401,9 @@ class LogManager:
             created.was_missing = not is_new
             if any(topic_id):
                 self._write_topic_id(created, topic_id, sync=syncs_id)
-        if len(usable) < len(self.directories) and self._loop is not None:
+        if len(usable) < len(self.directories):
             # An offline directory may have a deleted topic's log with this name. Only the id tells them apart.
-            self._maintenance.flush_soon(created)
+            self._maintenance.flush_in_turn(created)
         return created
 
     def _require_all_directories(self) -> None:

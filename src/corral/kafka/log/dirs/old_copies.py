@@ -97,7 +97,7 @@ def have_different_topics(first: PartitionLog, second: PartitionLog) -> bool:
 
 
 def _share_batch(first: PartitionLog, second: PartitionLog) -> bool:
-    """Whether both have the same first or last common batch. Compaction changes the one, a truncation the other."""
+    """Whether both have the same first or last common batch. Compaction or a truncation can hide a copy."""
     offsets = max(first.start_offset, second.start_offset), min(first.end_offset, second.end_offset) - 1
     return any((header := _header_at(first, each)) and header == _header_at(second, each) for each in offsets)
 

@@ -47,10 +47,12 @@ sys.addaudithook(refuse)
 resource.setrlimit(resource.RLIMIT_NOFILE, (256, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
 """
 USE_FIXTURES = f"""
-import corral.sync
+import corral.sync, corral.testing.ports, types
 from confluent_kafka import Consumer, Producer
 from corral.testing import Cluster, Ensemble
 
+# The kernel is still the real one. Linux picks free ports at random, so it would give a released one to another socket.
+corral.testing.ports.sys = types.SimpleNamespace(platform={sys.platform!r})
 with (
     Ensemble(3, properties={PATIENT_MEMBERS}) as ensemble,
     corral.sync.connect(ensemble.address, session_timeout=60, connect_timeout=120) as client,

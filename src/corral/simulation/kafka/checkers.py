@@ -81,6 +81,8 @@ def _check_transactions(testimony: Testimony, broke: Broke) -> None:
     for values in by_transaction.values():
         transaction = testimony.sent[values[0]].transaction
         assert transaction is not None
+        if transaction.may_be_torn:
+            continue
         seen = [value for value in values if value in visible]
         must_be_whole = transaction.outcome is Outcome.COMMITTED
         must_be_absent = transaction.outcome is Outcome.ABORTED

@@ -277,11 +277,6 @@ class BrokerComputer(Computer[BrokerProgram]):
             for start_offset in each.log.producers.open_starts.values()
         )
 
-    def reports_transaction_in(self, topic: str) -> bool:
-        """Whether the broker asks an operator to end a transaction in a topic."""
-        undecided = () if self.broker is None else self.broker.serving.coordinators.transactions.suspects.undecided()
-        return any(each.partition.topic == topic for each in undecided)
-
     @property
     def node_id(self) -> int:
         """The broker's id."""

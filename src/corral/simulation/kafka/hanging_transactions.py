@@ -2,15 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from corral.kafka.admin.transactions import end_transaction, open_transactions, undecided_transactions
-from corral.kafka.client.errors import ClientError
 from corral.kafka.metadata.internal_topics import TRANSACTIONS
-from corral.kafka.protocol.partitions import TopicPartition
-from corral.simulation.kafka.client import KafkaClient
 from corral.simulation.kafka.invariants import Invariant
 from corral.simulation.kafka.producers import TransactionalProducer
 from corral.simulation.kafka.run import Simulation
@@ -23,13 +18,14 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
+    from corral.kafka.admin.transactions import PartitionTransaction
+
 SCENARIO: Final = Scenario(
     seconds=4.5, faults=False, outages=True, flushes=False, producers=0, transactional_producers=4, members=0
 )
 _EARLIER_S: Final = 1.5
 _LATER_S: Final = 2.2
 _FAILURE_S: Final = 2.6
-_LOOK_S: Final = 0.5
 
 
 class Successor(TransactionalProducer):
@@ -43,33 +39,6 @@ class Successor(TransactionalProducer):
         """See the base class."""
         super().begin()
         self.transactional_id = self._replaces
-
-
-class Aborter(KafkaClient):
-    """The operator: aborts the transactions that the brokers report, as ``corral transaction abort`` does."""
-
-    def __init__(self, *parts: Any, broker_ids: range, aborted: set[int], **options: Any) -> None:
-        """``aborted`` gets the partitions of those transactions."""
-        super().__init__(*parts, **options)
-        self._broker_ids = broker_ids
-        self._aborted = aborted
-
-    async def work(self) -> None:
-        """See the base class. It never ends."""
-        while True:
-            await asyncio.sleep(_LOOK_S)
-            reported, _ = (await undecided_transactions(self.routes, self._broker_ids)).split()
-            for row in (row for rows in reported.values() for row in rows):
-                key = TopicPartition(row.topic, row.partition_index)
-                found, _ = (await open_transactions(self.routes, [key])).split()
-                for transaction in found.get(key, ()):
-                    if transaction.start_offset == row.start_offset:
-                        self._aborted.add(row.partition_index)
-                        self._trace.counts["undecided transaction"] += 1
-                        try:
-                            await end_transaction(self.routes, transaction, commits=False)
-                        except ClientError:
-                            self.routes.invalidate()
 
 
 class PowerFailure(Simulation):
@@ -127,24 +96,21 @@ class PowerFailure(Simulation):
         returns = [Return(each, rng.uniform(0, 0.5), Fate.UNSYNCED_LOST) for each in self.computers]
         self.nemesis.begin_outage(Outage(tuple(returns), loses_power=self.seed % 8 >= 4))
         self._records_lost("the power has failed everywhere")
-        ids = range(1, len(self.brokers) + 1)
-        self._aborter = self._client(Aborter, "aborter", broker_ids=ids, aborted=self._aborted_by_operator)
-        self._aborter.start()
+        self._start_decider("aborter", self._abort)
         if self.seed % 4 >= 2:
             for each in self._producers:
                 self._successors.append(self._client(Successor, f"next-{each.host.name}", replaces=each.host.name))
                 self._successors[-1].start()
             self.clients = [*self.clients, *self._successors]
 
+    def _abort(self, transaction: PartitionTransaction) -> bool:
+        self._aborted_by_operator.add(transaction.partition[1])
+        return False
+
     def _is_all_written(self) -> bool:
         return all(each.is_over for each in (*self._workers, *self._successors)) and all(
             each.has_replicated_all for each in self.brokers
         )
-
-    def _turn_off(self) -> None:
-        if self.timeline.now >= _FAILURE_S:
-            self._aborter.kill()
-        super()._turn_off()
 
     def check(self) -> None:
         """Transactions may be torn, because records are lost. But no surviving record gets a wrong result."""

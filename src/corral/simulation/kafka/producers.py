@@ -220,7 +220,7 @@ class TransactionalProducer(Producer):
 
     async def _do_transaction(self, *, commits: bool) -> bool:
         """False if it failed. The next epoch aborts it then."""
-        transaction = Transaction()
+        transaction = Transaction(has_own_epoch=self._is_second_protocol)
         partitions = self.chance.sample(range(PARTITIONS), self.chance.randint(1, PARTITIONS))
         if not self._is_second_protocol and not await self._add(partitions):
             return False

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from corral.kafka.server.config.reading import read
-from corral.simulation.kafka import growth, keyed_transactions, same_content, workloads
+from corral.simulation.kafka import growth, same_content, workloads
 from corral.simulation.kafka.administrator import Administrator
 from corral.simulation.kafka.availability import Availability
 from corral.simulation.kafka.checkers import check_logs, check_survivors
@@ -42,7 +42,8 @@ from corral.simulation.kafka.progress import Probe, Progress
 from corral.simulation.kafka.replica_ledger import ReplicaLedger
 from corral.simulation.kafka.scenarios import LONG_WAIT_MS, Scenario
 from corral.simulation.kafka.survival import Survival, Voters, Warnings
-from corral.simulation.kafka.testimony import TOPIC, Sent, Testimony
+from corral.simulation.kafka.testimony import TOPIC, Outcome, Sent, Testimony
+from corral.simulation.kafka.undecided_transactions import Decider, as_its_producer_knows_it
 from corral.simulation.world.disk import Fate
 from corral.simulation.world.outages import Outages
 from corral.simulation.world.simulation import HEALING_S, watched_logs
@@ -53,6 +54,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
     from typing import Any
 
+    from corral.kafka.admin.transactions import PartitionTransaction
     from corral.kafka.server.config.model import BrokerConfig
     from corral.simulation.world.computer import Computer
 
@@ -62,6 +64,8 @@ _LASTING_SESSIONS: Final = 3
 """A lasting fault stays for up to this number of session timeouts even if writes go on, because they may stop later."""
 _AFTER_FORK_S: Final = 8.0
 """How long brokers get to delete records, once they are back with metadata that may have gone back in time."""
+_DECIDER_AFTER_S: Final = 2 * TRANSACTION_TIMEOUT_MS / 1000
+"""After the faults, the brokers get this time to end transactions without an operator."""
 
 
 @dataclass(slots=True)
@@ -149,6 +153,7 @@ class Simulation(World):
         self.warnings = Warnings()
         self._has_lost = self._may_fork = False
         self._ends_at: float | None = None
+        self._decider: Decider | None = None
         self._survival = Survival(
             self.brokers, self._ledger, self.warnings, self.broke, self._records_lost, flushes=scenario.flushes
         )
@@ -299,6 +304,7 @@ class Simulation(World):
         """See the base class. Then the probes end, because the last checks need logs that stand still."""
         self.direct()
         self.progress.stop()
+        self.timeline.after(_DECIDER_AFTER_S, self._decide_after_power_failure)
 
     def direct(self) -> None:
         """Play the lasting fault of the scenario. A directed simulation can take its own steps instead."""
@@ -329,8 +335,6 @@ class Simulation(World):
         if self._may_fork:
             self._ends_at = self._ends_at or self.timeline.now + _AFTER_FORK_S
             return "time" if self.timeline.now < self._ends_at else ""
-        if self.scenario.removal_wait_ms is not None and not self._has_lost and self._lacks_markers():
-            self._records_lost("compaction has removed the markers that decide a transaction")
         lacks = [each.host.name for each in self.clients if not each.is_over]
         if self._has_lost and self.scenario.ends_transactions:
             hanging = (each.host.name for each in self.brokers if each.has_unreported_transaction)
@@ -340,13 +344,30 @@ class Simulation(World):
         lacking = ", ".join(filter(None, [self._availability.what_lacks_at_the_end(), *lacks]))
         return lacking or same_content.what_lacks(self.brokers)
 
-    def _lacks_markers(self) -> bool:
-        """Whether a transaction waits for the operator in the topic whose markers go within a second.
-
-        After a power failure, only the earlier markers show that the open transaction is not a committed one.
-        """
+    def _decide_after_power_failure(self) -> None:
+        """Without a power failure no transaction may need the operator. After an excused loss, a report is enough."""
         has_lost_power = any(mishap.fate is Fate.UNSYNCED_LOST for each in self.brokers for mishap in each.mishaps)
-        return has_lost_power and any(each.reports_transaction_in(keyed_transactions.TOPIC) for each in self.brokers)
+        if has_lost_power and not self._has_lost:
+            self._start_decider("decider", self._as_the_application_knows)
+
+    def _start_decider(self, name: str, decide: Callable[[PartitionTransaction], bool | None]) -> None:
+        self._decider = self._client(Decider, name, broker_ids=range(1, len(self.brokers) + 1), decide=decide)
+        self._decider.start()
+
+    def _as_the_application_knows(self, transaction: PartitionTransaction) -> bool | None:
+        """Whether to commit. None if the brokers must find the result themselves, because the epoch tells it."""
+        known = as_its_producer_knows_it(transaction, self.clients)
+        if known.has_own_epoch and not self.scenario.compacts:
+            return None
+        if known.outcome is Outcome.UNKNOWN:
+            known.may_be_torn = True
+            self.trace.counts["excused: the operator aborts a transaction that may be committed"] += 1
+        return known.outcome is Outcome.COMMITTED
+
+    def _turn_off(self) -> None:
+        if self._decider is not None:
+            self._decider.kill()
+        super()._turn_off()
 
     def compare_replicas(self) -> None:
         """Check what consumers would get from the replicas in each ISR now."""

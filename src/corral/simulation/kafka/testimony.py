@@ -27,6 +27,10 @@ class Transaction:
     """A transaction. It counts as aborted until its producer asks for the commit."""
 
     outcome: Outcome = Outcome.ABORTED
+    has_own_epoch: bool = False
+    """Whether it follows transaction version 2."""
+    may_be_torn: bool = False
+    """Whether an operator has aborted it in a partition, although it may be committed in others."""
 
 
 @dataclass(slots=True)

@@ -58,13 +58,16 @@ async def _administer(client: KafkaClient, rng: random.Random) -> None:
     while True:
         await asyncio.sleep(rng.uniform(1, 4))
         partition, trimmed = TopicPartition(rng.choice(list(TOPICS)), 0), TopicPartition("trimmed", 0)
+        # Not right after the election: Apache's old leader may still take the request, delete alone, and respond only
+        # at the timeout. The replicas really differ until the client repeats the request.
+        with suppress(ClientError):
+            first, end = (await offset_ranges(client, [trimmed])).complete()[trimmed]
+            (await delete_records(client, {trimmed: rng.randint(first, (first + end) // 2)})).split()
         with suppress(ClientError):
             brokers = list((await describe_cluster(client, with_topics=False)).brokers)
             if len(brokers) >= 3:
                 (await alter_reassignments(client, {partition: rng.sample(brokers, 3)})).split()
             (await elect_leaders(client, [TopicPartition(name, 0) for name in TOPICS])).split()
-            first, end = (await offset_ranges(client, [trimmed])).complete()[trimmed]
-            (await delete_records(client, {trimmed: rng.randint(first, (first + end) // 2)})).split()
 
 
 @asynccontextmanager

@@ -19,7 +19,7 @@ export PYTHONDONTWRITEBYTECODE =
 # The first seed for `make soak`, different each time.
 SEED ?= $(shell date +%s)
 
-.PHONY: run demo test without-c check sanitize sanitize-threads slow control soak coverage endure kubernetes bench cross arm wheels clean
+.PHONY: run demo test without-c newest-python collect check sanitize sanitize-threads slow soak-share control soak coverage endure kubernetes bench cross arm wheels clean
 
 run: $(INSTALLED)
 	@$(BIN)/corral broker --free-ports --console-port 8090 --registry-port 8081 --data-dir $(DATA) $(if $(PORT),--zookeeper-port $(PORT)) || { status=$$?; \
@@ -35,6 +35,14 @@ test: $(TESTABLE)
 
 without-c: $(TESTABLE)
 	CORRAL_NATIVE=0 $(BIN)/pytest -m without_c --numprocesses $(WORKERS) --dist worksteal $(ARGS)
+
+# This environment has only the extra `test`, which proves that `make test` needs no more.
+newest-python:
+	$(MAKE) test VENV=.venv/newest PYTHON=.peers/python/bin/python3
+
+# Imports all tests, also the slow ones, and so finds a name that a change has removed.
+collect: $(READY)
+	$(BIN)/pytest --collect-only -qqq -m ""
 
 check: $(READY)
 	$(BIN)/clang-format --dry-run --Werror $(NATIVE)
@@ -57,8 +65,13 @@ sanitize-threads: $(READY)
 	tools/sanitize.sh --threads $(ARGS)
 
 # The tests of a file go to one process, because they share servers and browsers.
+SLOWLY = --timeout 600 --numprocesses $(SLOW_WORKERS) --dist loadfile --no-loadscope-reorder
+
 slow: $(READY)
-	$(BIN)/pytest -m "(slow or interop) and not control and (not soak or soak_share)" --timeout 600 --numprocesses $(SLOW_WORKERS) --dist loadfile --no-loadscope-reorder $(ARGS)
+	$(BIN)/pytest -m "(slow or interop) and not control and not soak" $(SLOWLY) $(ARGS)
+
+soak-share: $(READY)
+	$(BIN)/pytest -m "(slow or interop) and soak_share" $(SLOWLY) $(ARGS)
 
 control: $(READY)
 	$(BIN)/pytest -m control --numprocesses $(WORKERS) --dist loadfile $(ARGS)

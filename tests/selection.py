@@ -1,4 +1,7 @@
-"""Decides which command runs which test: it adds the markers of ``selection.toml``, and those that others imply."""
+"""Decides which command runs which test: it adds the markers of ``selection.toml``, and those that others imply.
+
+``--suite NAME`` keeps only the files that ``.ci/suites.toml`` gives to that suite.
+"""
 
 from __future__ import annotations
 
@@ -12,12 +15,14 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 
 import pytest
+from tools.ci.suites import DECLARATION, Suite, Suites
 
 TESTS = Path(__file__).parent
 RULES = tomllib.loads((TESTS / "selection.toml").read_text("utf-8"))
+SUITES = Suites.read(TESTS.parent)
 FAST = "not slow and not interop"
 SLOW = "(slow or interop) and "
-"""How the selection of ``make slow`` begins."""
+"""How the selections of ``make slow`` and ``make soak-share`` begin."""
 SOAK_SHARES = 30
 _DAY_S = 86_400
 _SLOW_MARKER = re.compile(r"mark\.(slow|interop|soak|extra)")
@@ -64,6 +69,19 @@ def _may_have_slow_tests(path: Path) -> bool:
     return bool(is_listed or _extras(path) or _SLOW_MARKER.search(path.read_text("utf-8")))
 
 
+@functools.cache
+def find_suite(path: Path) -> tuple[Suite, int]:
+    """The suite that runs the slow tests of a file, and the file's rank in it."""
+    name = os.path.relpath(path, TESTS.parent)
+    if found := SUITES.find_owner(name):
+        return found
+    raise pytest.UsageError(f"add {name} to the tests of a suite in {DECLARATION}")
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--suite", choices=list(SUITES.by_name), help="only the files of this suite of CI")
+
+
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """Every worker would import all tests, also those of which the run can select none."""
     selection = config.option.markexpr
@@ -71,6 +89,8 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
         return selection in (FAST, "without_c") or None
     if not collection_path.match("test_*.py"):
         return None
+    if config.option.suite and find_suite(collection_path)[0].name != config.option.suite:
+        return True
     if selection == FAST:
         return _has_only_slow_tests(collection_path) or None
     if selection == "without_c":
@@ -134,6 +154,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         if _runs_without_c(item):
             item.add_marker(pytest.mark.without_c)
         _mark(item)
+    if config.option.markexpr.startswith(SLOW):
+        # A file cannot be divided among processes, so the long ones begin first.
+        items.sort(key=lambda item: find_suite(item.path)[1])
     if "soak_share" in config.option.markexpr:
         for item in filter(_rotates, items):
             # By its name, so that a new test moves no other one to another day.

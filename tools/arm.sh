@@ -82,7 +82,7 @@ chmod +x "$arm/bin/python"
 assert platform.machine() == "aarch64" and NATIVE, WHY_NOT'
 # Without the peers, pytest would skip the tests with clients and succeed.
 "$python" -c 'import sys; from tests.support.interop.peers import missing_peers
-sys.exit("arm.sh: run tools/peers.sh first" if missing_peers() else 0)'
+sys.exit("arm.sh: run tools/peers.sh first" if missing_peers(["apache", "kafka", "kafka-4"]) else 0)'
 
 mapfile -t tests < <(find tests -name "test_native_*.py" -not -path "tests/interop/*" | sort)
 tests+=(

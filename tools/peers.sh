@@ -2,7 +2,10 @@
 # Installs the programs of others that the slow tests talk to. It needs Debian or Ubuntu, and micromamba.
 # Only install_packages changes the host: clients, compilers and libraries, for which it needs root. All else goes into
 # .peers/ of the repository and into the caches of Maven and micromamba. What is there already is left alone.
-# With --no-pip it leaves out what needs .venv, so that it can run while that is built.
+# With the names of peers it installs only those, each into .peers/NAME. Their versions are in tools/peers/NAME.
+# Many peers need .venv, which `make .venv/.ready` builds.
+# With --host it installs only the small packages that all suites need.
+# With --list it prints the names of all peers.
 # With --soak it installs only the applications that `make soak` adds.
 # With --kubernetes it installs only what `make kubernetes` needs.
 set -euo pipefail
@@ -29,15 +32,9 @@ require_image_builder() {
   require_command mmdebstrap mmdebstrap
 }
 
-require_all() {
-  require_image_builder
-  require_command chromium chromium
-  require_command java default-jdk-headless
-  require_command javac default-jdk-headless
-  require_command mvn maven
-  require_command go golang
+require_tools() {
   require_command cc gcc
-  require_command kcat kcat
+  [[ -e /usr/include/stdio.h ]] || packages+=(libc6-dev)
   require_command ip iproute2
   require_command npm npm
   require_command curl curl
@@ -45,21 +42,41 @@ require_all() {
   require_command openssl openssl
   require_command systemd-analyze systemd
   require_command ssh openssh-client
-  [[ -e /usr/include/stdio.h ]] || packages+=(libc6-dev)
   require_package libseccomp2
-  require_package mariadb-client-core
-  require_package mariadb-server-core
-  require_package libss2
   require_package tzdata
-  require_package libwrap0
-  [[ $(/sbin/ldconfig --print-cache) == *libverto-libev* ]] || packages+=(libverto-libev1)
-  require_package libkrb5-dev
-  require_package zookeeper-bin
-  require_package libzookeeper-mt-dev
+}
+
+require_for() { # name of a peer
+  if [[ -e tools/peers/$1/pom.xml || $1 == applications || $1 == spark ]]; then
+    require_command java default-jdk-headless
+    require_command javac default-jdk-headless
+    require_command mvn maven
+  fi
+  case $1 in
+    apache)
+      require_package zookeeper-bin
+      require_package libzookeeper-mt-dev
+      ;;
+    chromium) require_command chromium chromium ;;
+    debian)
+      require_package libss2
+      require_package libwrap0
+      [[ $(/sbin/ldconfig --print-cache) == *libverto-libev* ]] || packages+=(libverto-libev1)
+      require_package libkrb5-dev
+      ;;
+    go) require_command go golang ;;
+    images) require_image_builder ;;
+    kafka) require_command kcat kcat ;;
+    mariadb)
+      require_package mariadb-client-core
+      require_package mariadb-server-core
+      ;;
+  esac
 }
 
 install_packages() {
   ((${#packages[@]})) || return 0
+  mapfile -t packages < <(printf '%s\n' "${packages[@]}" | sort -u)
   if ((EUID != 0)); then
     echo "peers.sh: run as root, or install these packages first: ${packages[*]}" >&2
     exit 1
@@ -109,38 +126,75 @@ install_go_modules() {
   cp "$client/go.sum" "$peers/go/installed.sum"
 }
 
-install_program() { # directory, name of the program, packages of conda-forge with their versions
-  [[ -x "$peers/$1/bin/$2" ]] && return 0
+install_program() { # directory, packages of conda-forge with their versions
+  local target="$peers/$1"
+  shift
+  [[ -e "$target/installed.txt" && $(<"$target/installed.txt") == "$*" ]] && return 0
   if ! command -v micromamba >/dev/null; then
-    echo "peers.sh: install micromamba first; $2 comes from conda-forge" >&2
+    echo "peers.sh: install micromamba first; $1 comes from conda-forge" >&2
     exit 1
   fi
-  rm -rf "${peers:?}/$1"
-  micromamba create --quiet --yes --prefix "$peers/$1" --channel conda-forge "${@:3}"
+  rm -rf "$target"
+  micromamba create --quiet --yes --prefix "$target" --channel conda-forge "$@"
+  echo "$*" >"$target/installed.txt"
 }
 
-install_spark() { # version; only the jars, from Apache's package on PyPI
-  [[ -e "$peers/spark/jars/spark-core_2.13-$1.jar" ]] && return 0
+install_spark() { # only the jars, from Apache's package on PyPI
+  local version
+  version=$(sed -n 's/^pyspark==//p' tools/peers/spark/requirements.txt)
+  [[ -e "$peers/spark/jars/spark-core_2.13-$version.jar" ]] && return 0
   rm -rf "${peers:?}/spark"
-  .venv/bin/python -m pip download --disable-pip-version-check --quiet --no-deps --no-cache-dir --dest "$peers/spark" "pyspark==$1"
-  tar -xzf "$peers/spark/pyspark-$1.tar.gz" -C "$peers/spark" --strip-components=2 "pyspark-$1/deps/jars"
-  rm "$peers/spark/pyspark-$1.tar.gz"
+  .venv/bin/python -m pip download --disable-pip-version-check --quiet --no-deps --no-cache-dir --dest "$peers/spark" "pyspark==$version"
+  tar -xzf "$peers/spark/pyspark-$version.tar.gz" -C "$peers/spark" --strip-components=2 "pyspark-$version/deps/jars"
+  rm "$peers/spark/pyspark-$version.tar.gz"
 }
 
-install_chdb() { # version; the embedded ClickHouse, from its makers' package on PyPI
-  [[ -d "$peers/chdb/chdb_core-$1.dist-info" ]] && return 0
-  rm -rf "${peers:?}/chdb"
-  .venv/bin/python -m pip install --disable-pip-version-check --quiet --no-deps --no-cache-dir --no-compile --target "$peers/chdb" "chdb-core==$1"
+install_python_packages() { # directory, both in tools/peers and in .peers; options of pip
+  local requirements="tools/peers/$1/requirements.txt" target="$peers/$1"
+  cmp --silent "$requirements" "$target/installed.txt" && return 0
+  rm -rf "$target"
+  .venv/bin/python -m pip install --disable-pip-version-check --quiet --no-compile --target "$target" --requirement "$requirements" "${@:2}"
+  cp "$requirements" "$target/installed.txt"
 }
 
 install_kerberos() { # the extra kerberos; it needs the headers that install_packages brings
-  [[ -x .venv/bin/python ]] && ! .venv/bin/python -c "import gssapi" 2>/dev/null || return 0
+  .venv/bin/python -c "import gssapi" 2>/dev/null && return 0
   # It has no wheel for Linux, and optimizing its thin wrappers takes most of the build.
   CFLAGS=-O0 .venv/bin/python -m pip install --disable-pip-version-check --quiet --constraint constraints.txt gssapi
 }
 
-install_control_plane() {
-  install_program kubernetes helm kubernetes-helm=4.2.0 kubernetes-server=1.34.3 etcd=3.4.16
+install_peer() { # name
+  local folder="tools/peers/$1" python programs
+  case $1 in
+    applications) install_applications ;;
+    chdb) install_python_packages chdb --no-deps --no-cache-dir ;; # the embedded ClickHouse, from its makers
+    chromium | images | mariadb) mkdir -p "$peers/$1" ;;           # their programs are packages of the host
+    debian)
+      unpack_packages debian openssh-server libnss-wrapper krb5-kdc krb5-admin-server krb5-user
+      install_kerberos
+      ;;
+    go) install_go_modules ;;
+    python) # The newest Python that CI tests is the container's.
+      python=$(sed -n 's/^ARG PYTHON=//p' deploy/container/Dockerfile)
+      install_program python "python=$python.*=*_cp${python/./}"
+      ;;
+    spark) install_spark ;;
+    *)
+      if [[ -e $folder/pom.xml ]]; then
+        install_jars "$folder/pom.xml" "$peers/$1"
+      elif [[ -e $folder/package.json ]]; then
+        install_node_modules "$1"
+      else
+        mapfile -t programs <"$folder/conda.txt"
+        install_program "$1" "${programs[@]}"
+      fi
+      ;;
+  esac
+}
+
+list_peers() {
+  printf '%s\n' chromium debian go images mariadb python
+  basename --multiple tools/peers/*/
 }
 
 if [[ "${1:-}" == --kubernetes ]]; then
@@ -154,9 +208,9 @@ if [[ "${1:-}" == --kubernetes ]]; then
   install_packages
   mkdir -p "$peers"
   unpack_packages containerd containerd runc containernetworking-plugins
-  install_control_plane
-  install_program kubectl kubectl kubernetes-client=1.34.3
-  install_program coredns coredns coredns
+  install_peer kubernetes
+  install_program kubectl kubernetes-client=1.34.3
+  install_program coredns coredns
   exit 0
 fi
 
@@ -166,40 +220,31 @@ if [[ "${1:-}" == --soak ]]; then
   exit 0
 fi
 
-require_all
+if [[ "${1:-}" == --list ]]; then
+  list_peers | sort
+  exit 0
+fi
+
+require_tools
+if [[ "${1:-}" == --host ]]; then
+  install_packages
+  exit 0
+fi
+
+mapfile -t all < <(list_peers)
+(($#)) || set -- "${all[@]}"
+for peer in "$@"; do
+  if [[ " ${all[*]} " != *" $peer "* ]]; then
+    echo "peers.sh: $peer is not a peer; these are: ${all[*]}" >&2
+    exit 2
+  fi
+  require_for "$peer"
+done
 install_packages
 mkdir -p "$peers"
-unpack_packages debian openssh-server libnss-wrapper krb5-kdc krb5-admin-server krb5-user
-# The newest Python that CI tests is the container's.
-python=$(sed -n 's/^ARG PYTHON=//p' deploy/container/Dockerfile)
-install_program python "python$python" "python=$python.*=*_cp${python/./}"
-install_jars tools/peers/pom.xml "$peers/apache"
-for line in 3.4 3.5 3.6 3.8; do
-  install_jars "tools/peers/apache-$line/pom.xml" "$peers/apache-$line"
+for peer in "$@"; do
+  echo "peers.sh: $peer"
+  install_peer "$peer"
 done
-install_jars tools/peers/curator/pom.xml "$peers/curator"
-install_jars tools/peers/kafka/pom.xml "$peers/kafka"
-install_jars tools/peers/kafka-4/pom.xml "$peers/kafka-4"
-install_jars tools/peers/kafka-4.0/pom.xml "$peers/kafka-4.0"
-install_jars tools/peers/kafka-0.11/pom.xml "$peers/kafka-0.11"
-install_jars tools/peers/debezium/pom.xml "$peers/debezium"
-install_jars tools/peers/spark/pom.xml "$peers/spark-packages"
-install_jars tools/peers/iceberg-rest/pom.xml "$peers/iceberg-rest"
-install_jars tools/peers/schemas/pom.xml "$peers/schemas"
-install_applications
-install_go_modules
-install_node_modules oidc-provider
-install_program mysql-8.0 mysqld mysql-server=8.0.33
-install_program mysql-8.4 mysqld mysql-server=8.4.2
-install_program mysql-9 mysqld mysql-server=9.6.0
-install_program mysql-5.7 mysqld mysql=5.7.20
-install_program seaweedfs weed seaweedfs
-install_program prometheus prometheus prometheus
-install_control_plane
-[[ "${1:-}" == --no-pip ]] && exit 0
-install_patroni
-install_spark 4.1.4
-install_chdb 26.11.1
-install_kerberos
-.venv/bin/python -m tests.support.interop.class_archives
-echo "peers.sh: everything is in $peers"
+.venv/bin/python -m tests.support.interop.class_archives "$@"
+echo "peers.sh: they are in $peers"

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import os
-import re
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import pytest
 
+from tests.selection import find_suite
 from tests.support.interop.kazoo_clients import ClientFactory
 from tests.support.interop.peers import SERVERS, Server, missing_peers
 from tests.support.waiting import OUTSIDE_LIMIT_S
@@ -18,15 +17,8 @@ if TYPE_CHECKING:
 
     from kazoo.client import KazooClient
 
-HERE: Final = Path(__file__).resolve().parent
 TIMEOUT_S: Final = 3 * OUTSIDE_LIMIT_S
 """Of each test here that names none. The first test of a file also starts its servers."""
-LONG: Final = re.compile("applications|broker|crosscheck|datadir|ensembles|image|install|kafka|spark")
-"""Files that begin first, so that several processes end at about the same time."""
-LONG_ELSEWHERE: Final = re.compile(
-    "simulation|test_docs_|test_life|test_limits|damage|test_tasks|sharing|ensemble|faults|model|move|connecting|processes|disks|released"
-)
-"""As ``LONG``, among the files outside this folder."""
 CONTROLLED: Final = frozenset(
     {
         *(f"zookeeper/test_{name}" for name in ("jvm_clients", "native_clients")),
@@ -46,30 +38,19 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker(pytest.mark.control)
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Begin with the tests of this folder: a file of them cannot be divided among processes."""
-    items.sort(key=_turn)
-
-
 def _is_control(item: pytest.Item) -> bool:
     words = item.name.partition("[")[2].rstrip("]").split("-")
     return f"{item.path.parent.name}/{item.path.stem}" in CONTROLLED and "apache" in words and "corral" not in words
 
 
-def _turn(item: pytest.Item) -> int:
-    name = f"{item.path.parent.name}/{item.path.stem}"
-    if HERE not in item.path.parents:
-        return 2 if LONG_ELSEWHERE.search(name) else 3
-    return 0 if LONG.search(name) else 1
-
-
-@pytest.fixture(scope="session", autouse=True)
-def installed_peers() -> None:
-    """Without the peers these tests cannot run: skipped on a developer's machine, failed in CI."""
-    missing = missing_peers()
+@pytest.fixture(scope="module", autouse=True)
+def installed_peers(request: pytest.FixtureRequest) -> None:
+    """Without the peers of their suite these tests cannot run: skipped on a developer's machine, failed in CI."""
+    suite, _ = find_suite(request.path)
+    missing = missing_peers(suite.peers)
     if not missing:
         return
-    message = f"run tools/peers.sh first, these are missing: {', '.join(missing)}"
+    message = f"run tools/peers.sh {' '.join(missing)} first"
     if os.environ.get("CI"):
         pytest.fail(message)
     pytest.skip(message)

@@ -1,8 +1,7 @@
-"""The commands of docs/guarantees.md run as they are written, and each one tests something."""
+"""The commands of docs/guarantees.md work as they are written, and each one tests something."""
 
 from __future__ import annotations
 
-import os
 import re
 import shlex
 import subprocess
@@ -11,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.interop.peers import missing_peers
 from tests.support.paths import REPOSITORY
 
 PAGE = (REPOSITORY / "docs/guarantees.md").read_text("utf-8")
@@ -20,19 +18,15 @@ OUTPUTS = dict(re.findall(r"(?m)^\$ \.venv/bin/(.*)\n((?:[^$`].*\n)*)", PAGE))
 
 
 def commands(beginning: str) -> pytest.MarkDecorator:
-    found = [
-        pytest.param(command, marks=pytest.mark.interop if "-m interop" in command else pytest.mark.slow)
-        for command in OUTPUTS
-        if command.startswith(beginning)
-    ]
+    found = [pytest.param(command, marks=pytest.mark.slow) for command in OUTPUTS if command.startswith(beginning)]
     assert found
     return pytest.mark.parametrize("command", found)
 
 
-def run(command: str, **variables: str) -> str:
+def run(command: str) -> str:
     program, *arguments = shlex.split(command)
     line = [Path(sys.executable).with_name(program), *arguments]
-    done = subprocess.run(line, cwd=REPOSITORY, env=os.environ | variables, capture_output=True, text=True, check=False)
+    done = subprocess.run(line, cwd=REPOSITORY, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
@@ -60,12 +54,10 @@ def test_the_seed_passes_without_an_excuse(command):
 
 
 @commands("pytest")
-def test_the_selected_tests_pass(command, tmp_path):
-    """pytest fails if it selects no test, but not if it skips them all."""
-    if "-m interop" in command and missing_peers():
-        pytest.skip("run tools/peers.sh first")
-    output = run(command, PYTEST_ADDOPTS=shlex.join(["--basetemp", str(tmp_path), "--color=no"]))
-    summary = output.splitlines()[-1]
-    assert re.match(r"\d+ passed", summary), output
-    assert "skipped" not in summary, output
-    assert " -k " in command or "deselected" not in summary, output
+def test_the_command_selects_tests_that_ci_runs(command):
+    """Their own suites run them, and fail at a skip. No suite runs each of the soak tests and controls."""
+    output = run(f"{command} --collect-only")
+    selected = {line for line in output.splitlines() if "::" in line}
+    assert selected, output
+    assert " -k " in command or "deselected" not in output, output
+    assert selected <= set(run(f"{command} --collect-only -m 'not soak and not control'").splitlines())

@@ -18,6 +18,7 @@ from corral.console.clusters import Clusters, Place
 from corral.console.program import Console
 from corral.system.clock import REAL_CLOCK, Clock
 from corral.system.settings.console import ConsoleSettings
+from tests.support.interop.peers import check_declared
 from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
 if TYPE_CHECKING:
@@ -92,6 +93,7 @@ def running_console(*places: Place, port: int = 0, clock: Clock = REAL_CLOCK, **
 def running_browser() -> Iterator[Browser]:
     """While it runs, this thread can start neither another one nor an event loop."""
     playwright = pytest.importorskip("playwright.sync_api")
+    check_declared("chromium")
     program = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
     if program is None:
         if "CI" in os.environ:

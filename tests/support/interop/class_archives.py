@@ -1,12 +1,13 @@
 """Writes archives of the classes that Apache's servers load: with one, a JVM starts in half the time.
 
-``tools/peers.sh`` runs this. The JVM itself writes an archive when it ends, and finds out whether one fits: that of
-other jars or of another JVM is not used.
+``tools/peers.sh`` runs this with the names of the peers that it has installed. The JVM itself writes an archive when it
+ends, and finds out whether one fits: that of other jars or of another JVM is not used.
 """
 
 from __future__ import annotations
 
 import signal
+import sys
 import tempfile
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -70,7 +71,8 @@ def write(jars: Path, use: Callable[[Path, Sequence[str]], None]) -> None:
 
 
 if __name__ == "__main__":
-    write(APACHE_JARS, use_zookeeper)
-    write(KAFKA_JARS, use_kafka)
-    for kafka_4 in VERSIONS.values():
-        write(kafka_4, partial(use_kafka_4, kafka_4))
+    uses = {APACHE_JARS: use_zookeeper, KAFKA_JARS: use_kafka}
+    uses |= {kafka_4: partial(use_kafka_4, kafka_4) for kafka_4 in VERSIONS.values()}
+    for directory, use in uses.items():
+        if directory.name in sys.argv[1:]:
+            write(directory, use)

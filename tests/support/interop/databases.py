@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 import pymysql
 
 from corral.mysql.pymysql_internals import StrictTlsConnection
-from tests.support.interop.peers import DATABASES, LOOPBACK, START_LIMIT_S, STOP_LIMIT_S, free_port
+from tests.support.interop.peers import DATABASES, LOOPBACK, START_LIMIT_S, STOP_LIMIT_S, check_declared, free_port
 from tests.support.waiting import LIMIT_S, wait_until
 
 if TYPE_CHECKING:
@@ -76,6 +76,7 @@ class Database:
         within: Iterable[str] = (),
     ) -> None:
         """``host`` is its address, and ``within`` the command that runs it in a network of its own."""
+        check_declared(kind)
         self.host = host
         self._within = list(within)
         self.kind = kind

@@ -16,12 +16,13 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from tests.support.interop.peers import PEERS
+from tests.support.interop.peers import PEERS, check_declared
 from tests.support.paths import REPOSITORY
 
 DOCKERFILE = REPOSITORY / "deploy/container/Dockerfile"
 PYTHON = re.search(r"^ARG PYTHON=(.+)", DOCKERFILE.read_text(), re.MULTILINE)[1]
-BUILDAH = ["buildah", f"--root={PEERS}/images/layers", f"--runroot={PEERS}/images/state"]
+_STORE = (PEERS / "images").resolve()
+BUILDAH = ["buildah", f"--root={_STORE}/layers", f"--runroot={_STORE}/state"]
 """It leaves mounts behind, so run it in a mount namespace of its own."""
 # Otherwise each unmount syncs the whole disk, with the files of all other tests.
 BUILDAH += ["--storage-driver=overlay", "--storage-opt=overlay.mountopt=volatile"]
@@ -38,6 +39,7 @@ def buildah(*arguments):
 
 def build(target=None, output=None):
     """Build a target of the Dockerfile, or its default, and return the image's id. ``output`` gets the progress."""
+    check_declared("images")
     if not any(_BASE in (image["names"] or ()) for image in json.loads(buildah("images", "--json")) or ()):
         _make_base(output)
     with tempfile.NamedTemporaryFile("r") as image:
@@ -57,7 +59,7 @@ def _run(command, output):
 
 
 def _make_base(output):
-    with tempfile.TemporaryDirectory(dir=PEERS / "images") as directory:
+    with tempfile.TemporaryDirectory(dir=_STORE) as directory:
         root = Path(directory, "root")
         _install_debian(root, output)
         _install_python(root, output)

@@ -7,7 +7,6 @@ what they print to one file. `tools/peers.sh` installs everything that is not ou
 from __future__ import annotations
 
 import os
-import shutil
 import socket
 import subprocess
 import sys
@@ -22,10 +21,11 @@ from tests.support.ports import free_base_port, free_port  # noqa: F401 (tests i
 from tests.support.waiting import OUTSIDE_LIMIT_S
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
     from types import TracebackType
 
-PEERS: Final = (REPOSITORY / ".peers").resolve()
+PEERS: Final = Path(os.environ.get("CORRAL_PEERS", REPOSITORY / ".peers")).resolve()
+"""``.ci/run`` names a directory with links to only those peers that the running suite declares."""
 OIDC_PROVIDER: Final = PEERS / "oidc-provider" / "installed.json"
 APACHE_JARS: Final = PEERS / "apache"
 APACHE_38_JARS: Final = PEERS / "apache-3.8"
@@ -41,7 +41,6 @@ DATABASES: Final = {
     "mysql-5.7": PEERS / "mysql-5.7" / "bin" / "mysqld",
 }
 C_SHELL: Final = Path("/usr/lib/zookeeper/bin/cli_mt")
-C_HEADER: Final = Path("/usr/include/zookeeper/zookeeper.h")
 DEBIAN: Final = PEERS / "debian"
 """Packages that are only unpacked, because their installation would start a service on the host."""
 
@@ -76,20 +75,14 @@ PROBE_LIMIT_S: Final = 5.0
 POLL_INTERVAL_S: Final = 0.02
 
 
-def missing_peers() -> list[str]:
-    """What `tools/peers.sh` would install: empty when everything is there."""
-    missing = [
-        f"{command} (command)"
-        for command in ("java", "javac", "go", "cc", "ip", "kcat", "ssh")
-        if shutil.which(command) is None
-    ]
-    directories = (APACHE_JARS, APACHE_38_JARS, *OLD_APACHE_JARS.values(), CURATOR_JARS, KAFKA_JARS)
-    jars = (directory / "installed.xml" for directory in directories)
-    return missing + [
-        str(path)
-        for path in (*jars, *DATABASES.values(), GO_MODULES, C_SHELL, C_HEADER, OIDC_PROVIDER)
-        if not path.exists()
-    ]
+def missing_peers(names: Iterable[str]) -> list[str]:
+    """Those of the named peers that `tools/peers.sh` has not installed."""
+    return [name for name in names if not (PEERS / name).exists()]
+
+
+def check_declared(name: str) -> None:
+    """Fail if the running suite does not declare a peer. No link hides one whose programs are on the host."""
+    assert "CORRAL_PEERS" not in os.environ or (PEERS / name).exists(), f"add {name} to the peers in .ci/suites.toml"
 
 
 def class_path(jars: Path, *extra: Path) -> str:

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2154
-# The applications of docs/zookeeper/applications.md. tools/peers.sh reads this file, and calls its last three functions.
+# The applications of docs/zookeeper/applications.md. tools/peers.sh reads this file, and calls its last two functions.
 
 readonly applications="$peers/applications" manifests=tools/peers/applications
 
@@ -29,16 +29,9 @@ unpack_clickhouse() { # with the libraries that this host lacks; an installation
 
 install_applications() {
   unpack_clickhouse
-  install_program applications/postgresql postgres postgresql=17
+  install_program applications/postgresql postgresql=17
   install_application_jars hdfs
-}
-
-install_patroni() { # needs .venv
-  local requirements="$manifests/patroni/requirements.txt" target="$applications/patroni"
-  cmp --silent "$requirements" "$target/installed.txt" && return 0
-  rm -rf "$target"
-  .venv/bin/python -m pip install --disable-pip-version-check --quiet --no-compile --target "$target" --requirement "$requirements"
-  cp "$requirements" "$target/installed.txt"
+  install_python_packages applications/patroni
 }
 
 install_soak_applications() {

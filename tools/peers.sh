@@ -168,12 +168,17 @@ install_peer() { # name
   case $1 in
     applications) install_applications ;;
     chdb) install_python_packages chdb --no-deps --no-cache-dir ;; # the embedded ClickHouse, from its makers
-    chromium | images | mariadb) mkdir -p "$peers/$1" ;;           # their programs are packages of the host
+    chromium | mariadb) mkdir -p "$peers/$1" ;;                    # their programs are packages of the host
     debian)
       unpack_packages debian openssh-server libnss-wrapper krb5-kdc krb5-admin-server krb5-user
       install_kerberos
       ;;
     go) install_go_modules ;;
+    images)
+      # Cached layers would make the suite's recorded time far shorter than its time on a new machine.
+      [[ -z ${CI:-} ]] || rm -rf "$peers/images"
+      mkdir -p "$peers/images"
+      ;;
     python) # The newest Python that CI tests is the container's.
       python=$(sed -n 's/^ARG PYTHON=//p' deploy/container/Dockerfile)
       install_program python "python=$python.*=*_cp${python/./}"

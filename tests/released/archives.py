@@ -4,7 +4,7 @@ import os
 import tarfile
 from pathlib import Path
 
-RELEASES = ("9f77803", "d506e1c", "5b2165e", "3430eaf4", "74bd53f5")
+RELEASES = ("9f77803", "d506e1c", "5b2165e", "3430eaf4", "74bd53f5", "43a90cfc")
 
 
 def unpack(release: str, directory: Path) -> Path:

@@ -7,6 +7,7 @@ import itertools
 import json
 import subprocess
 import sys
+from contextlib import closing
 from functools import partial
 
 import pytest
@@ -14,9 +15,11 @@ from confluent_kafka import Consumer, TopicPartition
 
 import corral.sync
 from corral.kafka.client.properties import ClientProperties
+from corral.kafka.kraft.applied import read_applied
 from corral.kafka.log.manifest import ManifestFile, Manifests
 from corral.mysql.binlog.positions import Position
 from corral.mysql.schema.declarations import Declaration
+from corral.mysql.settings import Topics
 from corral.mysql.sinks.database.marks import Identity, Mark
 from corral.mysql.sinks.topic_positions import SchemaIds, TopicPositions
 from corral.mysql.sinks.topic_producer import TopicProducer
@@ -38,6 +41,7 @@ from tests.released.write_data import (
     MONEY,
     NODES,
     NOTED_ORDER,
+    WAITING_TABLES,
     call,
     run_task,
     take_jobs,
@@ -46,6 +50,7 @@ from tests.released.write_data import (
     write_rows,
     write_values,
 )
+from tests.support.mysql.sink_runs import PagedNotes, start_run
 from tests.support.nodes import Nodes
 from tests.support.waiting import until, wait_until
 
@@ -56,6 +61,8 @@ SINCE_REGISTRY = pytest.mark.parametrize("release", LAST_IS_FAST[1:])
 """The releases that ``write_third_formats`` has run with."""
 SINCE_MANIFESTS = pytest.mark.parametrize("release", LAST_IS_FAST[2:])
 """The releases that ``write_fourth_formats`` has run with."""
+SINCE_GUESTS = pytest.mark.parametrize("release", LAST_IS_FAST[3:])
+"""The releases that ``write_fifth_formats`` has run with."""
 ICEBERG = [
     pytest.mark.extra("iceberg"),
     pytest.mark.skipif(sys.platform != "linux", reason="the paths of the tables begin with /proc"),
@@ -313,3 +320,31 @@ def test_codes_from_csv(release, tmp_path):
 @SINCE_MANIFESTS
 def test_the_writes_of_a_member_that_ran_standalone_do_not_win(release, tmp_path):
     assert znodes_after_election(unpack(release, tmp_path) / "standalone") == {"app", "later"}
+
+
+@SINCE_GUESTS
+def test_a_task_to_a_webhook_with_many_waiting_tables(release, tmp_path):
+    stored, notes = json.loads((unpack(release, tmp_path) / "webhook.json").read_text()), PagedNotes()
+    notes.stored, notes.pages = stored["notes"], stored["pages"]
+    assert json.loads(notes.stored)["version"] == 2
+    sink, _ = start_run(notes)
+    assert sink.checkpoint.position.gtids == "0-1-42"
+    assert sink.checkpoint.tables == dict.fromkeys(WAITING_TABLES, TableState())
+
+
+@SINCE_GUESTS
+def test_a_task_to_topics_with_many_waiting_tables(release, tmp_path):
+    with Broker(data_dir=unpack(release, tmp_path) / "waiting") as broker:
+        assert any(b'"version": 4' in (each.value or b"") for each in broker.records("crm.positions"))
+        sink, _ = start_run(None, topics=Topics(broker.address, "crm"))
+        with closing(sink):
+            assert sink.checkpoint.position.gtids == "0-1-42"
+            assert sink.checkpoint.tables == dict.fromkeys(WAITING_TABLES, TableState())
+
+
+@SINCE_GUESTS
+def test_the_checkpoint_of_a_guest(release, tmp_path):
+    """A checkpoint that is not understood counts as none, so the guest would start without this guard."""
+    (applied,) = read_applied([unpack(release, tmp_path) / "guest" / "1"]).values()
+    assert (applied.controller_id, applied.end.epoch) == (101, 1)
+    assert applied.end.offset > 0

@@ -29,7 +29,6 @@ from corral.mysql.schema.selection import TableName
 from corral.mysql.settings import Topics, read_task
 from corral.mysql.source.snapshot import TableState
 from corral.testing import Broker, SchemaRegistry, Server
-from tests.released.archives import RELEASES
 from tests.released.reading import (
     check_topics_transactions_and_offsets,
     killed_afterwards,
@@ -64,7 +63,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-COLUMNS = {"0.4.0": RELEASES[-1], "0.3.0": RELEASES[-2]}
+COLUMNS = {"0.4.0": "74bd53f5", "0.3.0": "3430eaf4"}
 ROWS: set[str] = set()
 
 

@@ -2,9 +2,9 @@
 
 To record a release, run this file with that release first on the path::
 
-    PYTHONPATH=CHECKOUT/src python tests/released/write_data.py tests/released/COMMIT/data.tar.xz
+    PYTHONPATH=CHECKOUT/src python -m tests.released.write_data tests/released/COMMIT/data.tar.xz
 
-test_data.py says what the directories must contain.
+It needs `tools/peers.sh kafka kafka-4`. test_data.py and test_guest_data.py say what the directories must contain.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ import tarfile
 import tempfile
 import time
 import urllib.request
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -37,6 +37,7 @@ CORRAL = (sys.executable, "-m", "corral")
 FIRST_TIME_MS = 1_700_000_000_000
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 NODES = (1, 2, 3)
+WAITING_TABLES = [("shop", f"t{number}") for number in range(150)]
 WAREHOUSE = "file:///proc/self/cwd/lake"
 """Iceberg stores absolute paths. This one is valid wherever the archive is unpacked."""
 LASTING_OFFSETS = {"offsets.retention.minutes": str(2**31 - 1)}
@@ -102,6 +103,11 @@ def has_late_copies() -> bool:
     return importlib.util.find_spec("corral.move.late_copies") is not None
 
 
+def has_guests() -> bool:
+    """The release that brought guests also brought all that :func:`write_fifth_formats` stores."""
+    return importlib.util.find_spec("corral.kafka.guest") is not None
+
+
 def wait_until(condition: Callable[[], object]) -> None:
     for _ in range(600):
         if condition():
@@ -145,11 +151,11 @@ def write_znodes(port: int) -> None:
     zk.stop()
 
 
-def write_records(servers: str) -> None:
+def write_records(servers: str, segment_bytes: int = 2048) -> None:
     connection = {"bootstrap.servers": servers}
     admin = AdminClient(connection)
     topics = [
-        NewTopic("orders", 2, config={"retention.ms": "-1", "segment.bytes": "2048"}),
+        NewTopic("orders", 2, config={"retention.ms": "-1", "segment.bytes": str(segment_bytes)}),
         NewTopic("state", 1, config={"cleanup.policy": "compact"}),
         NewTopic("payments", 1, config={"retention.ms": "-1"}),
     ]
@@ -305,7 +311,13 @@ def write_mark(path: Path) -> None:
     from corral.mysql.sinks.database.marks import Identity, Mark
 
     mark = Mark(TableName("shop", "orders"), Identity(1000, 7, "server", "host"), has_rows=True, generation=2)
-    mark.differs, mark.made, mark.dropped = True, {"PRIMARY": "UNIQUE (id)"}, ["by_size"]
+    mark.made, mark.dropped = {"PRIMARY": "UNIQUE (id)"}, ["by_size"]
+    if has_guests():
+        from corral.mysql.sinks.database.mark_states import Standing, Tolerance
+
+        mark.standing = Standing(tolerance=Tolerance.ACCEPTED)
+    else:
+        mark.differs = True
     path.write_text(mark.to_json())
 
 
@@ -400,6 +412,46 @@ def write_fourth_formats(root: Path) -> None:
     write_standalone_member(root / "standalone")
 
 
+def write_waiting_tables(root: Path) -> None:
+    """Tasks to a webhook and to topics, with so many tables in their snapshots that the lists are in pages."""
+    from corral.mysql.schema.selection import TableName
+    from corral.mysql.settings import Topics
+    from corral.mysql.source.snapshot import TableState
+    from corral.testing import Broker
+    from tests.support.mysql.sink_runs import PagedNotes, start_run, store
+
+    names, notes = [TableName(*name) for name in WAITING_TABLES], PagedNotes()
+    store(*start_run(notes), names, TableState())
+    (root / "webhook.json").write_text(json.dumps({"notes": notes.stored, "pages": notes.pages}))
+    with Broker(data_dir=root / "waiting") as broker:
+        sink, snapshot = start_run(None, topics=Topics(broker.address, "crm"))
+        with closing(sink):
+            store(sink, snapshot, names, TableState())
+
+
+def write_guest(directory: Path) -> None:
+    """The directories of a guest, and of Apache's controller. Static voters leave no port in them."""
+    from tests.support.interop.kraft_cluster import KraftCluster
+
+    with tempfile.TemporaryDirectory() as files:
+        cluster = KraftCluster(Path(files), static_voters=True)
+        try:
+            controller, guest = cluster.nodes
+            controller.start()
+            guest.start("corral")
+            write_records(cluster.servers, segment_bytes=1 << 20)  # the least that Kafka 4 accepts
+            for node in (guest, controller):
+                node.stop()
+                shutil.copytree(node.log_dirs[0], directory / str(node.id))
+        finally:
+            cluster.kill()
+
+
+def write_fifth_formats(root: Path) -> None:
+    write_waiting_tables(root)
+    write_guest(root / "guest")
+
+
 def tiers_in(root: Path) -> dict[str, str]:
     location = {"remote.log.storage.location": f"file://{root}/store", "log.retention.check.interval.ms": "100"}
     return TIERS | location | {"log.initial.task.delay.ms": "0"}
@@ -472,6 +524,9 @@ def shorten_padding(root: Path) -> None:
     # A broker fills its reserve again.
     for reserve in root.glob("**/corral-reserve"):
         os.truncate(reserve, 4096)
+    # So does Apache's controller with its indexes, which have 10 MiB of zeros.
+    for index in root.glob("guest/*/__cluster_metadata-0/*index"):
+        os.truncate(index, 0)
 
 
 def without_owner(member: tarfile.TarInfo) -> tarfile.TarInfo:
@@ -510,6 +565,8 @@ def main(archive: str) -> None:
             write_third_formats(root)
         if has_late_copies():
             write_fourth_formats(root)
+        if has_guests():
+            write_fifth_formats(root)
         shorten_padding(root)
         configuration.unlink()
         with tarfile.open(archive, "w:xz") as packed:

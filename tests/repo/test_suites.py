@@ -17,13 +17,16 @@ PRODUCT = ("src/", "native/", "deploy/", "examples/")
 
 
 def left_out(suites, files):
-    """Test files that no suite runs, and files of the product for which no suite can become due."""
-    guarded = {path for name, inputs in suites.list_inputs(files).items() if name != CORE for path in inputs}
+    """Test files that no suite runs, files of the product that make no suite due, and helpers that no suite names."""
+    inputs = suites.list_inputs(files)
+    shared = set(inputs.pop(CORE))
+    guarded = set().union(*inputs.values())
     return [
         path
         for path in files
         if (re.fullmatch(r"tests/(.*/)?test_\w+\.py", path) and not suites.find_owner(path))
         or (path.startswith(PRODUCT) and path not in guarded)
+        or (path.startswith("tests/support/") and path not in guarded and path not in shared)
     ]
 
 
@@ -33,7 +36,7 @@ def test_no_test_and_no_source_file_is_left_out():
 
 
 def test_a_new_package_and_its_tests_would_be_found():
-    new = ["src/corral/new/a.py", "tests/new/test_a.py", "tests/interop/test_new.py"]
+    new = ["src/corral/new/a.py", "tests/new/test_a.py", "tests/interop/test_new.py", "tests/support/new.py"]
     assert left_out(SUITES, [*new, "src/corral/kafka/new.py", "tests/kafka/test_new.py"]) == new
 
 

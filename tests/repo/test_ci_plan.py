@@ -132,6 +132,11 @@ def test_a_red_run_tries_all_due_suites_but_no_others_and_records_nothing(root, 
     assert (root / RECORD).read_text() == before
 
 
+def test_the_last_line_names_a_failed_suite_that_is_not_due(root, capsys):
+    assert not Machine(root, failing=["h"]).carry_out()
+    assert capsys.readouterr().out.splitlines()[-1] == ".ci/run h"
+
+
 def test_named_suites_run_whatever_they_take(root):
     machine = Machine(root, slowness=10)
     assert machine.carry_out("a", "rare")

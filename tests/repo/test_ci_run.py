@@ -2,12 +2,13 @@
 
 import os
 import shutil
+import signal
 import subprocess
 
 import pytest
 
 from tests.support.paths import REPOSITORY
-from tests.support.waiting import OUTSIDE_LIMIT_S
+from tests.support.waiting import OUTSIDE_LIMIT_S, wait_until
 
 pytestmark = pytest.mark.slow
 
@@ -32,6 +33,7 @@ FILES = {
         ".venv/.ready:\n\tmkdir -p .venv && touch $@\n"
         'test:\n\ttest "$$CI,$$PYTEST_ADDOPTS,$$CORRAL_NATIVE" = true,,\n'
         'one:\n\t! grep bug src/one.txt\n\ttest "$$(ls -L $$CORRAL_PEERS)" = first\n'
+        "hang:\n\techo $$$$ >pid.new && mv pid.new pid && exec sleep 600\n"
         "slow:\n\t! grep -r bug tests/two\n\techo $(ARGS) | grep -e --suite=two\n"
     ),
     "tools/peers.sh": '#!/bin/sh\nfor peer; do [ "$peer" = --host ] || mkdir -p ".peers/$peer"; done\n',
@@ -45,6 +47,7 @@ FILES = {
 class Checkout:
     def __init__(self, root):
         self.root = root
+        self.environment = os.environ | {"TMPDIR": str(root.parent)}
 
     def write(self, name, text):
         (self.root / name).parent.mkdir(parents=True, exist_ok=True)
@@ -61,14 +64,14 @@ class Checkout:
     def run(self, *arguments, status=0, **variables):
         done = subprocess.run(
             [self.root / ".ci/run", *arguments],
-            env=os.environ | {"TMPDIR": str(self.root.parent)} | variables,
+            env=self.environment | variables,
             capture_output=True,
             text=True,
             timeout=OUTSIDE_LIMIT_S,
             check=False,
         )
         assert (done.returncode, "Traceback" in done.stderr) == (status, False), done.stdout + done.stderr
-        return done.stdout
+        return done.stderr if status == 2 else done.stdout
 
     def assert_due(self, *names):
         assert self.run("due", status=int(bool(names))).split() == list(names)
@@ -140,7 +143,7 @@ def test_passes_survive_a_rebase_over_those_of_another_suite(passed):
 
 def test_a_pass_with_uncommitted_files_is_not_recorded(new):
     new.write("src/forgotten.txt", "")
-    assert "Nothing is recorded, because src/forgotten.txt was not committed" in new.run("one")
+    assert "Nothing is recorded, because src/forgotten.txt is not committed" in new.run("one")
     new.assert_due("one", "two")
 
 
@@ -168,4 +171,37 @@ def test_a_copy_without_history_knows_what_is_due(passed):
 
 
 def test_an_unknown_suite_is_refused(new):
-    assert new.run("one", "three", status=2) == ""
+    assert "three is not a suite" in new.run("one", "three", status=2)
+
+
+def test_a_shallow_clone_records_nothing(new):
+    new.git("clone", "--quiet", "--depth=1", f"file://{new.root}", "../shallow")
+    assert "Nothing is recorded, because this copy lacks" in Checkout(new.root.with_name("shallow")).run("one")
+
+
+@pytest.mark.parametrize(
+    ("file", "text", "message"),
+    [
+        ("passed.toml", "<<<<<<< HEAD\n", "keep either side of each conflict"),
+        ("suites.toml", "[suites.core]\nguard = []\n", "suite core: unknown key guard"),
+        ("suites.toml", "[suites.core]\nguards = ['@brokr']\n", "suite core: there is no group brokr"),
+        ("suites.toml", "[suites.core\n", "line 1"),
+    ],
+)
+def test_a_file_that_is_not_understood_is_named(new, file, text, message):
+    new.write(f".ci/{file}", text)
+    error = new.run("due", status=2)
+    assert f".ci/{file}" in error
+    assert message in error
+
+
+def test_sigterm_ends_the_running_steps(new):
+    new.write(".ci/suites.toml", "[suites.core]\nmake = ['hang']\n")
+    with subprocess.Popen([new.root / ".ci/run"], env=new.environment, stdout=subprocess.DEVNULL) as run:
+        try:
+            wait_until((new.root / "pid").exists)
+        finally:
+            run.terminate()
+    assert run.returncode == 128 + signal.SIGTERM
+    with pytest.raises(ProcessLookupError):
+        os.kill(int((new.root / "pid").read_text()), 0)

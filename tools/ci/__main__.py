@@ -6,6 +6,7 @@ import signal
 import sys
 
 from tools.ci.checkout import ROOT
+from tools.ci.errors import FileError
 from tools.ci.run import Run, list_due
 from tools.ci.runner import Runner
 from tools.ci.suites import Suites
@@ -33,11 +34,15 @@ def main(arguments: list[str]) -> int:
     if unknown := [name for name in names if name not in suites]:
         print(f".ci/run: {unknown[0]} is not a suite", USAGE.format(" ".join(suites)), sep="\n", file=sys.stderr)
         return 2
-    try:
-        return 0 if Run(ROOT, [suites[name] for name in names]).carry_out(Runner(ROOT)) else 1
-    except KeyboardInterrupt:
-        print("Interrupted. Nothing is recorded.")
-        return 128 + signal.SIGINT
+    return 0 if Run(ROOT, [suites[name] for name in names]).carry_out(Runner(ROOT)) else 1
 
 
-sys.exit(main(sys.argv[1:]))
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
+try:
+    sys.exit(main(sys.argv[1:]))
+except FileError as error:
+    print(f".ci/run: {error}", file=sys.stderr)
+    sys.exit(2)
+except KeyboardInterrupt:
+    print("Interrupted. Nothing is recorded.")
+    sys.exit(128 + signal.SIGINT)

@@ -34,8 +34,11 @@ def hash_files(root: Path) -> dict[str, str]:
     return {name: hashlib.sha256((root / name).read_bytes()).hexdigest() for name in list_files(root)}
 
 
+def has_history(root: Path) -> bool:
+    """Whether the checkout has all commits. Otherwise the tests that run earlier releases are skipped."""
+    return (root / ".git").exists() and _git(root, "rev-parse", "--is-shallow-repository") == ["false\n"]
+
+
 def list_uncommitted(root: Path) -> list[str]:
-    """List the files that differ from the last commit. Without a history, those are all."""
-    if not (root / ".git").exists():
-        return list_files(root)
+    """List the files that differ from the last commit."""
     return [entry[3:] for entry in _git(root, "status", "-z", "--no-renames", "--untracked-files=all")]

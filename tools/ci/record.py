@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 
+from tools.ci.errors import FileError
+
 RECORD = ".ci/passed.toml"
 _HEADER = "# The last pass of each suite. Only .ci/run writes this file; commit it. See CONTRIBUTING.md.\n"
 
@@ -26,10 +28,13 @@ class Pass:
 
 
 def read_record(root: Path) -> dict[str, Pass]:
-    """Return the passes by their suites' names."""
+    """Return the passes by their suites' names. Raises FileError."""
     path = root / RECORD
-    tables = tomllib.loads(path.read_text("utf-8")) if path.exists() else {}
-    return {name: Pass(**table) for name, table in tables.items()}
+    try:
+        tables = tomllib.loads(path.read_text("utf-8")) if path.exists() else {}
+        return {name: Pass(**table) for name, table in tables.items()}
+    except (tomllib.TOMLDecodeError, TypeError) as error:
+        raise FileError(f"{RECORD}: {error}. After a merge, keep either side of each conflict") from None
 
 
 def write_record(root: Path, passes: Mapping[str, Pass]) -> None:

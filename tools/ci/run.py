@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
-from tools.ci.checkout import hash_files, list_uncommitted
+from tools.ci.checkout import has_history, hash_files, list_uncommitted
 from tools.ci.plan import SUITE_LIMIT_S, Planned, Planner
 from tools.ci.record import RECORD, Pass, read_record, write_record
 from tools.ci.runner import Result, Runner
@@ -24,6 +24,12 @@ def list_due(root: Path) -> list[str]:
     return [name for name, suite in suites.by_name.items() if planner.is_due(suite)]
 
 
+def _find_why_not_recorded(root: Path) -> str | None:
+    if not has_history(root):
+        return "this copy lacks Git's history"
+    return next((f"{path} is not committed" for path in list_uncommitted(root) if path != RECORD), None)
+
+
 def _minutes(seconds: float) -> str:
     return f"{round(seconds) // 60}:{round(seconds) % 60:02}"
 
@@ -38,7 +44,7 @@ class Run:
         self._began = clock()
         self._suites = Suites.read(root)
         self._hashes = self._hash_files()
-        self._uncommitted = [path for path in list_uncommitted(root) if path != RECORD]
+        self._why_not_recorded = _find_why_not_recorded(root)
         self._planner = Planner(read_record(root), self._suites.hash_inputs(self._hashes))
         self._results: dict[str, Result] = {}
         self._ended: dict[str, datetime] = {}
@@ -48,8 +54,8 @@ class Run:
         has_passed = False
         plan = self._make_plan(0 if (self._root / ".venv/.ready").exists() else _INSTALL_S)
         self._print_plan("The plan", plan)
-        if self._uncommitted:
-            print(f"No pass will be recorded, because {self._uncommitted[0]} is not committed.")
+        if self._why_not_recorded:
+            print(f"No pass will be recorded, because {self._why_not_recorded}.")
         try:
             if runner.install():
                 self._run_suites(runner, plan)
@@ -58,10 +64,7 @@ class Run:
             runner.finish(has_passed)
             self._print_results()
         print(self._record_passes() if has_passed else "FAILED. Nothing is recorded.")
-        if due := list_due(self._root):
-            print(f"Still due: {', '.join(due)}. Run them with:\n.ci/run {' '.join(due)}")
-        else:
-            print("No suite is due.")
+        self._print_what_is_left()
         return has_passed
 
     def _run_suites(self, runner: Runner, plan: list[Planned]) -> None:
@@ -102,13 +105,23 @@ class Run:
             print(f"{name:20} {result:6} {_minutes(peers_seconds):>6} {_minutes(seconds):>6}{advice}")
         print(f"The run took {_minutes(self._clock() - self._began)} minutes.")
 
+    def _print_what_is_left(self) -> None:
+        # After a change of shared code, a suite can fail without being due.
+        failed = [name for name, result in self._results.items() if not result.has_passed]
+        due = [name for name in list_due(self._root) if name not in failed]
+        for title, names in (("Still due", due), ("Failed", failed)):
+            if names:
+                print(f"{title}: {', '.join(names)}. Run them with:\n.ci/run {' '.join(names)}")
+        if not due and not failed:
+            print("No suite is due.")
+
     def _hash_files(self) -> dict[str, str]:
         return {path: content for path, content in hash_files(self._root).items() if path != RECORD}
 
     def _record_passes(self) -> str:
         """Record the passes if they are those of a commit, and return a sentence that says what was done."""
-        if self._uncommitted:
-            return f"Passed. Nothing is recorded, because {self._uncommitted[0]} was not committed."
+        if self._why_not_recorded:
+            return f"Passed. Nothing is recorded, because {self._why_not_recorded}."
         if changed := self._hash_files().items() ^ self._hashes.items():
             return f"Passed. Nothing is recorded, because {min(changed)[0]} has changed during the run."
         # Another run may have added passes meanwhile.

@@ -10,6 +10,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -26,7 +27,7 @@ _SETTINGS = {
     # NumPy's threads spin after each import.
     "OPENBLAS_NUM_THREADS": "1",
 }
-_NOT_INHERITED = re.compile(r"(CORRAL|PYTEST)_.*|.*_SEEDS|MAKEFLAGS|PYTHONPATH")
+_NOT_INHERITED = re.compile(r"(CORRAL|ENSEMBLE|PYTEST)_.*|.*_SEEDS|MAKEFLAGS|PYTHONPATH")
 """These can choose fewer tests or another program, and such a pass must not be recorded."""
 _MEMORY_BYTES = 8 << 30
 _ALONE_MAX = 8
@@ -57,7 +58,7 @@ class Runner:
         self._logs = self._files / "logs"
         self._logs.mkdir()
         self._steps = Steps(root, self._logs)
-        self._kept_memory: list[Path] = []
+        self._memory: list[Path] = []
         self._alone: list[str] = []
         self._directories = 0
         inherited = {name: value for name, value in os.environ.items() if not _NOT_INHERITED.fullmatch(name)}
@@ -86,6 +87,7 @@ class Runner:
             return Result(False, 0, installed - began)
 
         memory, failed = _make_memory_directory(), self._logs / f"{suite.name}.failed"
+        self._memory += [memory] if memory else []
         own = {"CORRAL_PEERS": str(self._link_peers(suite)), "CORRAL_DATABASE_FILES": str(memory or "")}
         targets: dict[str, list[str]] = {target: [] for target in suite.make}
         if suite.tests:
@@ -102,7 +104,6 @@ class Runner:
             for directory in filter(None, (*files.values(), memory)):
                 shutil.rmtree(directory, ignore_errors=True)
         else:
-            self._kept_memory += [memory] if memory else []
             self._run_alone(failed, self._environment | own)
         return result
 
@@ -113,7 +114,10 @@ class Runner:
             return
         self._steps.print_errors()
         print("", *self._alone, sep="\n")
-        kept = " and ".join(map(str, [self._files, *self._kept_memory]))
+        for directory in self._memory:
+            with suppress(OSError):  # It stays unless it is empty.
+                directory.rmdir()
+        kept = " and ".join(str(path) for path in (self._files, *self._memory) if path.exists())
         print(f"Kept: the steps' output in {self._logs}, the tests' files in {kept}")
 
     def _name_directory(self) -> Path:

@@ -69,8 +69,12 @@ class Steps:
                         self._failed.append(step.name)
                     result = "FAILED" if step.process.returncode else "passed"
                     print(f"[{step.name}] {result} after {time.monotonic() - step.began:.0f} s")
+        except SystemExit:
+            for step in running:
+                step.process.terminate()
+            raise
         finally:
-            # Ctrl-C has reached them, too, and they stop their servers.
+            # Ctrl-C has reached the steps, too, and they stop their servers.
             for step in running:
                 step.process.wait()
         return len(self._failed) == failed_before

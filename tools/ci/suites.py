@@ -6,14 +6,18 @@ import hashlib
 import json
 import tomllib
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from pathlib import Path
+from typing import Any
+
+from tools.ci.errors import FileError
 
 DECLARATION = ".ci/suites.toml"
 CORE = "core"
 VERSION = "src/corral/version.py"
 """An input of every suite, so that a release makes them all due."""
+_LISTS = ("make", "tests", "peers", "guards")
 
 
 @dataclass(frozen=True)
@@ -33,6 +37,18 @@ def covers(entry: str, path: str) -> bool:
     return fnmatchcase(path, entry) if "*" in entry else path == entry or (entry[-1] == "/" and path.startswith(entry))
 
 
+def _make_suite(name: str, table: Mapping[str, Any], groups: Mapping[str, list[str]]) -> Suite:
+    def expand(entry: str) -> list[str]:
+        if entry.startswith("@") and entry[1:] not in groups:
+            raise FileError(f"{DECLARATION}, suite {name}: there is no group {entry[1:]}")
+        return groups[entry[1:]] if entry.startswith("@") else [entry]
+
+    if unknown := table.keys() - {*_LISTS, "rotates"}:
+        raise FileError(f"{DECLARATION}, suite {name}: unknown key {min(unknown)}")
+    lists = {key: tuple(each for entry in table.get(key, ()) for each in expand(entry)) for key in _LISTS}
+    return Suite(name, rotates=table.get("rotates", True), **lists)
+
+
 class Suites:
     """All suites, in the order of their declaration."""
 
@@ -43,24 +59,12 @@ class Suites:
 
     @classmethod
     def read(cls, root: Path) -> Suites:
-        """Read the declaration of a checkout. An unknown key raises TypeError."""
-        declared = tomllib.loads((root / DECLARATION).read_text("utf-8"))
-        groups = declared.get("groups", {})
-
-        def expand(entries: Iterable[str]) -> tuple[str, ...]:
-            return tuple(each for entry in entries for each in (groups[entry[1:]] if entry[0] == "@" else [entry]))
-
-        suites = (Suite(name, **table) for name, table in declared["suites"].items())
-        return cls(
-            replace(
-                each,
-                make=expand(each.make),
-                tests=expand(each.tests),
-                peers=expand(each.peers),
-                guards=expand(each.guards),
-            )
-            for each in suites
-        )
+        """Read the declaration of a checkout. Raises FileError."""
+        try:
+            declared = tomllib.loads((root / DECLARATION).read_text("utf-8"))
+        except tomllib.TOMLDecodeError as error:
+            raise FileError(f"{DECLARATION}: {error}") from None
+        return cls(_make_suite(name, table, declared.get("groups", {})) for name, table in declared["suites"].items())
 
     def find_owner(self, path: str) -> tuple[Suite, int] | None:
         """Find the suite whose ``tests`` name a file most exactly, and the index of that entry."""

@@ -115,13 +115,6 @@ def test_a_time_from_another_machine_is_judged_by_the_core_there(root):
     assert machine.ran == ["core", "a"]
 
 
-def test_a_pass_from_before_the_first_of_the_core_is_judged_by_that_one(root):
-    write_record(root, {})
-    for machine, name in ((Machine(root), "a"), (Machine(root), "core"), (Machine(root, slowness=2), "core")):
-        assert machine.carry_out(name)
-    assert {name: each.core_seconds for name, each in read_record(root).items()} == {"a": 600, "core": 1200}
-
-
 def test_a_suite_without_a_pass_is_due_and_comes_first(root):
     write_record(root, {name: each for name, each in read_record(root).items() if name != "rare"})
     commit(root, "h")

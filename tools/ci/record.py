@@ -24,7 +24,7 @@ class Pass:
     seconds: int
     """Its duration, without the installation of its peers."""
     core_seconds: int
-    """The last known duration of the core at that time, as the measure of the machine. 0 until there is one."""
+    """The last known duration of the core at that time, as the measure of the machine. 0 if there was none."""
 
 
 def read_record(root: Path) -> dict[str, Pass]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -128,9 +127,8 @@ class Run:
         # Another run may have added passes meanwhile.
         passes = {name: each for name, each in read_record(self._root).items() if name in self._suites.by_name}
         core = self._results.get(CORE) or passes.get(CORE)
-        core_s = round(core.seconds) if core else 0
-        passes = {name: replace(each, core_seconds=each.core_seconds or core_s) for name, each in passes.items()}
         for name, result in self._results.items():
+            core_s = round(core.seconds) if core else 0
             passes[name] = Pass(self._planner.inputs[name], self._ended[name], round(result.seconds), core_s)
         write_record(self._root, passes)
         return f"Passed. Commit {RECORD}."

@@ -90,7 +90,13 @@ def test_a_member_moves_among_members_of_the_other_kind(tmp_path: Path, layout: 
                 assert await voters(zk) == {1, 2, 3}
 
     async def change(zk: corral.Client, line: str) -> None:
-        if line not in (await zk.get_config()).data.decode():
-            await zk.reconfig(joining=[line])
+        while line not in (await zk.get_config()).data.decode():
+            try:
+                await zk.reconfig(joining=[line])
+            except corral.NewConfigNoQuorumError:
+                # After the leader has moved, Apache's member may call itself a follower and yet be about to reconnect.
+                await asyncio.sleep(0.05)
+            else:
+                return
 
     asyncio.run(main())

@@ -51,6 +51,9 @@ def _parse_without_collecting(*arguments, _parse=ast.parse, **options):
 
 
 def pytest_configure() -> None:
+    # Git sets these for hooks and `rebase --exec`. A test's commits would then go into the contributor's repository.
+    for name in ("GIT_DIR", "GIT_COMMON_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_OBJECT_DIRECTORY"):
+        os.environ.pop(name, None)
     if sys.version_info < (3, 11, 8):
         ast.parse = _parse_without_collecting
     # What a script runs in the background ignores SIGINT, and so would every program that a test starts and interrupts.

@@ -3,7 +3,6 @@
 # Only install_packages changes the host: clients, compilers and libraries, for which it needs root. All else goes into
 # .peers/ of the repository and into the caches of Maven and micromamba. What is there already is left alone.
 # With the names of peers it installs only those, each into .peers/NAME. Their versions are in tools/peers/NAME.
-# Many peers need .venv, which `make .venv/.ready` builds.
 # With --host it installs only the small packages that all suites need.
 # With --list it prints the names of all peers.
 # With --soak it installs only the applications that `make soak` adds.
@@ -246,6 +245,7 @@ for peer in "$@"; do
   require_for "$peer"
 done
 install_packages
+[[ -e .venv/bin/python ]] || make .venv/.ready
 mkdir -p "$peers"
 for peer in "$@"; do
   echo "peers.sh: $peer"

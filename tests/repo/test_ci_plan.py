@@ -52,7 +52,7 @@ def commit(root, *changed):
 def root(tmp_path):
     """A repository in which all suites have passed: ``rare`` first, and then the others from ``h`` to ``a``."""
     (tmp_path / ".ci").mkdir()
-    tables = [f'[suites.{name}]\nguards = ["{name}"]\n' for name in MINUTES]
+    tables = [f'[suites.{name}]\nmake = ["a"]\nguards = ["{name}"]\n' for name in MINUTES]
     (tmp_path / ".ci/suites.toml").write_text("".join(tables) + "rotates = false\n")
     subprocess.run(["git", "init", "--quiet"], cwd=tmp_path, check=True)
     inputs, first = Suites.read(tmp_path).hash_inputs(hash_files(tmp_path)), datetime(2020, 1, 1, tzinfo=UTC)

@@ -4,6 +4,8 @@ import os
 import shutil
 import signal
 import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
@@ -33,7 +35,7 @@ FILES = {
         ".venv/.ready:\n\tmkdir -p .venv && touch $@\n"
         'test:\n\ttest "$$CI,$$PYTEST_ADDOPTS,$$CORRAL_NATIVE" = true,,\n'
         'one:\n\t! grep bug src/one.txt\n\ttest "$$(ls -L $$CORRAL_PEERS)" = first\n'
-        "hang:\n\techo $$$$ >pid.new && mv pid.new pid && exec sleep 600\n"
+        "hang:\n\tsleep 600 & echo $$! >pid.new && mv pid.new pid && wait\n"
         "slow:\n\t! grep -r bug tests/two\n\techo $(ARGS) | grep -e --suite=two\n"
     ),
     "tools/peers.sh": '#!/bin/sh\nfor peer; do [ "$peer" = --host ] || mkdir -p ".peers/$peer"; done\n',
@@ -162,6 +164,8 @@ def test_a_peer_that_cannot_be_installed_fails_the_run(new):
 
 def test_variables_that_would_weaken_a_run_do_not_reach_it(new):
     new.run("core", PYTEST_ADDOPTS="-k little", CORRAL_NATIVE="0")
+    new.write("src/one.txt", "bug")
+    new.run("one", status=1, MAKEFLAGS="-i", GNUMAKEFLAGS="-i")
 
 
 def test_a_copy_without_history_knows_what_is_due(passed):
@@ -186,6 +190,9 @@ def test_a_shallow_clone_records_nothing(new):
         ("suites.toml", "[suites.core]\nguard = []\n", "suite core: unknown key guard"),
         ("suites.toml", "[suites.core]\nguards = ['@brokr']\n", "suite core: there is no group brokr"),
         ("suites.toml", "[suites.core\n", "line 1"),
+        ("suites.toml", "[suite.core]\n", "unknown table suite"),
+        ("suites.toml", "[suites.core]\nmake = 'test'\n", "suite core: make must be a list"),
+        ("suites.toml", "\ufeff[suites.core]\nguards = ['src/']\n", "suite core: it would check nothing"),
     ],
 )
 def test_a_file_that_is_not_understood_is_named(new, file, text, message):
@@ -203,5 +210,13 @@ def test_sigterm_ends_the_running_steps(new):
         finally:
             run.terminate()
     assert run.returncode == 128 + signal.SIGTERM
-    with pytest.raises(ProcessLookupError):
-        os.kill(int((new.root / "pid").read_text()), 0)
+    # A zombie has no working directory.
+    wait_until(lambda: not Path("/proc", (new.root / "pid").read_text().strip(), "cwd").exists())
+
+
+def test_tests_in_a_hook_of_git_leave_its_repository_alone(new):
+    before = {path: path.read_bytes() for path in (new.root / ".git").rglob("*") if path.is_file()}
+    hook = {"GIT_DIR": str(new.root / ".git"), "GIT_INDEX_FILE": str(new.root / ".git/index")}
+    command = [sys.executable, "-m", "pytest", f"--basetemp={new.root.parent}/inner", "tests/repo/test_ci_plan.py"]
+    subprocess.run(command, cwd=REPOSITORY, env=os.environ | hook, check=True, timeout=OUTSIDE_LIMIT_S)
+    assert {path: path.read_bytes() for path in before} == before

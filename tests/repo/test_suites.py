@@ -53,7 +53,6 @@ def test_each_check_of_the_makefile_has_one_suite():
     targets = set(re.findall(r"(?m)^([a-z][\w-]*):", (REPOSITORY / "Makefile").read_text("utf-8")))
     assert sorted(target for suite in ALL for target in suite.make) == sorted(targets - by_hand - {"slow"})
     assert {"check", "test"} <= set(SUITES.by_name[CORE].make)
-    assert all(suite.make or suite.tests for suite in ALL)
 
 
 def test_the_suites_need_exactly_the_peers_that_can_be_installed():

@@ -31,7 +31,7 @@ def read_record(root: Path) -> dict[str, Pass]:
     """Return the passes by their suites' names. Raises FileError."""
     path = root / RECORD
     try:
-        tables = tomllib.loads(path.read_text("utf-8")) if path.exists() else {}
+        tables = tomllib.loads(path.read_text("utf-8-sig")) if path.exists() else {}
         return {name: Pass(**table) for name, table in tables.items()}
     except (tomllib.TOMLDecodeError, TypeError) as error:
         raise FileError(f"{RECORD}: {error}. After a merge, keep either side of each conflict") from None

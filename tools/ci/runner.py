@@ -27,7 +27,7 @@ _SETTINGS = {
     # NumPy's threads spin after each import.
     "OPENBLAS_NUM_THREADS": "1",
 }
-_NOT_INHERITED = re.compile(r"(CORRAL|ENSEMBLE|PYTEST)_.*|.*_SEEDS|MAKEFLAGS|PYTHONPATH")
+_NOT_INHERITED = re.compile(r"(CORRAL|ENSEMBLE|PYTEST)_.*|.*_SEEDS|(GNU)?MAKEFLAGS|PYTHONPATH")
 """These can choose fewer tests or another program, and such a pass must not be recorded."""
 _MEMORY_BYTES = 8 << 30
 _ALONE_MAX = 8

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import re
+import signal
 import subprocess
 import sys
 import time
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -21,6 +24,19 @@ class Step(NamedTuple):
 
     name: str
     command: Sequence[str]
+
+
+def _terminate(pid: int) -> None:
+    """Terminate a process and its descendants: make would end only its shell, and leave pytest running."""
+    # The steps share this program's process group, so that Ctrl-C and a kill of that group reach them.
+    children = []
+    for listing in Path(f"/proc/{pid}/task").glob("*/children"):
+        with suppress(FileNotFoundError, ProcessLookupError):
+            children += listing.read_text("ascii").split()
+    with suppress(ProcessLookupError):
+        os.kill(pid, signal.SIGTERM)
+    for child in children:
+        _terminate(int(child))
 
 
 class _Running:
@@ -71,7 +87,7 @@ class Steps:
                     print(f"[{step.name}] {result} after {time.monotonic() - step.began:.0f} s")
         except SystemExit:
             for step in running:
-                step.process.terminate()
+                _terminate(step.process.pid)
             raise
         finally:
             # Ctrl-C has reached the steps, too, and they stop their servers.

@@ -45,7 +45,11 @@ def _make_suite(name: str, table: Mapping[str, Any], groups: Mapping[str, list[s
 
     if unknown := table.keys() - {*_LISTS, "rotates"}:
         raise FileError(f"{DECLARATION}, suite {name}: unknown key {min(unknown)}")
+    if wrong := [key for key in _LISTS if not isinstance(table.get(key, []), list)]:
+        raise FileError(f"{DECLARATION}, suite {name}: {wrong[0]} must be a list")
     lists = {key: tuple(each for entry in table.get(key, ()) for each in expand(entry)) for key in _LISTS}
+    if not lists["make"] and not lists["tests"]:
+        raise FileError(f"{DECLARATION}, suite {name}: it would check nothing; give it make or tests")
     return Suite(name, rotates=table.get("rotates", True), **lists)
 
 
@@ -61,9 +65,11 @@ class Suites:
     def read(cls, root: Path) -> Suites:
         """Read the declaration of a checkout. Raises FileError."""
         try:
-            declared = tomllib.loads((root / DECLARATION).read_text("utf-8"))
-        except tomllib.TOMLDecodeError as error:
+            declared = tomllib.loads((root / DECLARATION).read_text("utf-8-sig"))
+        except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
             raise FileError(f"{DECLARATION}: {error}") from None
+        if unknown := declared.keys() - {"groups", "suites"}:
+            raise FileError(f"{DECLARATION}: unknown table {min(unknown)}")
         return cls(_make_suite(name, table, declared.get("groups", {})) for name, table in declared["suites"].items())
 
     def find_owner(self, path: str) -> tuple[Suite, int] | None:

@@ -26,17 +26,20 @@ class Step(NamedTuple):
     command: Sequence[str]
 
 
-def _terminate(pid: int) -> None:
-    """Terminate a process and its descendants: make would end only its shell, and leave pytest running."""
-    # The steps share this program's process group, so that Ctrl-C and a kill of that group reach them.
+def _list_process_tree(pid: int) -> list[int]:
     children = []
     for listing in Path(f"/proc/{pid}/task").glob("*/children"):
         with suppress(FileNotFoundError, ProcessLookupError):
             children += listing.read_text("ascii").split()
-    with suppress(ProcessLookupError):
-        os.kill(pid, signal.SIGTERM)
-    for child in children:
-        _terminate(int(child))
+    return [pid, *(each for child in children for each in _list_process_tree(int(child)))]
+
+
+def _terminate(pid: int) -> None:
+    """Terminate a process and its descendants: make would end only its shell, and leave pytest running."""
+    # All are listed first, because a process gets another parent when its own ends.
+    for each in _list_process_tree(pid):
+        with suppress(ProcessLookupError):
+            os.kill(each, signal.SIGTERM)
 
 
 class _Running:
